@@ -81,7 +81,7 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     let upgrade = OnceLock::<AfterUpgrade>::new();
     let respond = |request: Request<Incoming>| {
         first_request.notify_one();
-        let is_watch = has_watch_parameter(request.uri());
+        let is_watch = has_watch_parameter(request.uri()) || has_old_watch_path(request.uri());
         // The inner closure takes `is_watch` by value, but must only borrow these two.
         let sockets = &sockets;
         let upgrade = &upgrade;
@@ -138,6 +138,17 @@ fn has_watch_parameter(uri: &Uri) -> bool {
     query.split('&').any(|parameter| parameter.starts_with("watch="))
 }
 
+/// Whether the path is the deprecated form of a watch, such as `/api/v1/watch/pods`.
+fn has_old_watch_path(uri: &Uri) -> bool {
+    let mut segments = uri.path().split('/').skip(1);
+    let after_version = match segments.next() {
+        Some("api") => segments.nth(1),
+        Some("apis") => segments.nth(2),
+        _ => None,
+    };
+    after_version == Some("watch")
+}
+
 /// Closes the connection after the response, unless that switches the protocol.
 pub(crate) fn closing(mut response: Response<Body>) -> Response<Body> {
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -154,6 +165,27 @@ mod tests {
 
     use super::super::server::Listening;
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_watch_closes_its_connection() {
+        for (target, is_watch) in [
+            ("/api/v1/pods?watch=1", true),
+            ("/api/v1/watch/pods", true),
+            ("/apis/apps/v1/watch/deployments", true),
+            ("/api/v1/namespaces/watch/pods", false),
+        ] {
+            let (mut client, socket) = UnixStream::pair().unwrap();
+            let (_server, sockets) = watch::channel(Listening::default());
+            let answer = |_| std::future::ready(Response::new(Body::from("!")));
+            tokio::spawn(serve_requests(socket, IDLE_TIMEOUT, answer, sockets));
+            client.write_all(format!("GET {target} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
+            let mut response = String::new();
+            while !response.ends_with('!') {
+                response.push(client.read_u8().await.unwrap().into());
+            }
+            assert_eq!(response.contains("connection: close"), is_watch, "{target}: {response}");
+        }
+    }
 
     #[tokio::test]
     async fn request_that_is_unread_at_the_stop_is_answered() {
