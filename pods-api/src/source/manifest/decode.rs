@@ -124,7 +124,8 @@ fn second_document(bytes: &[u8]) -> Option<u32> {
     let mut has_first_document = false;
     // The line of the last `---` after the first document.
     let mut separator = None;
-    for (line, number) in bytes.split(|byte| *byte == b'\n').zip(1..) {
+    let without_byte_order_mark = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    for (line, number) in without_byte_order_mark.split(|byte| *byte == b'\n').zip(1..) {
         let line = line.trim_ascii_end();
         // YAML allows `---` at the start of a line only between documents, also within texts of several lines.
         if line == b"---" || line.starts_with(b"--- ") {
@@ -134,7 +135,9 @@ fn second_document(bytes: &[u8]) -> Option<u32> {
             continue;
         }
 
-        let has_content = !line.is_empty() && !line.trim_ascii_start().starts_with(b"#") && line != b"...";
+        let is_comment = line.trim_ascii_start().starts_with(b"#");
+        let is_directive = line.starts_with(b"%");
+        let has_content = !line.is_empty() && !is_comment && !is_directive && line != b"...";
         if has_content {
             if separator.is_some() {
                 return separator;

@@ -76,6 +76,15 @@ fn only_the_first_document_is_decoded() {
 }
 
 #[test]
+fn lines_before_the_first_separator_are_no_document() {
+    for head in ["# comment", "\u{feff}# comment", "%YAML 1.1"] {
+        let text = format!("{head}\n---\n{MINIMAL}");
+        assert_eq!(second_document(text.as_bytes()), None, "{head:?}");
+        assert!(second_document(format!("{text}---\n{MINIMAL}").as_bytes()).is_some(), "{head:?}");
+    }
+}
+
+#[test]
 fn non_breaking_space_is_named() {
     for (plain, line) in [("apiVersion: ", 1), ("  name", 4), ("image: ", 8)] {
         let error = decode_text(MINIMAL.replace(plain, &plain.replace(' ', "\u{A0}")))
