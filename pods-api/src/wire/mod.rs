@@ -54,6 +54,6 @@ pub(crate) use unknown_fields::unknown_fields;
 pub(crate) use varint::DecodeError;
 pub use view::PodView;
 pub(crate) use view::{container_statuses, without_scheme};
-pub(crate) use yaml_parse::decode_yaml_text;
 pub use yaml_parse::parse_yaml;
+pub(crate) use yaml_parse::{YamlEvents, decode_yaml_text};
 pub use yaml_write::json_to_yaml;

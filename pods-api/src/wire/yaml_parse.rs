@@ -2,52 +2,35 @@
 //!
 //! The kubelet converts YAML to JSON with sigs.k8s.io/yaml, which uses go-yaml v2. This parser gives the same result:
 //! YAML 1.1 booleans and octal numbers, the first document only, the last of several equal keys, and merge keys.
-//! [`scalar`] has the rules for scalars. The syntax is that of saphyr-parser (YAML 1.2), which differs only in cases
-//! that do not occur in manifests. saphyr-parser reports the position of each value; parsers based on serde do not.
+//! [`scalar`] has the rules for scalars. The syntax is that of granit-parser (YAML 1.2), which differs only in cases
+//! that do not occur in manifests. granit-parser reports the position of each value; parsers based on serde do not.
 //!
 //! The text is untrusted: its depth and the memory of the tree, with aliases expanded, are limited. Parsing does not
 //! recurse.
 
 mod encoding;
+mod events;
 mod scalar;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
+use serde_saphyr::granit_parser::{Event, Marker, ScalarStyle, ScanError, Span, Tag};
 
 use super::tree::{MAX_DEPTH, ObjectMember, TextError, TreeNode, Value};
 pub(crate) use encoding::decode as decode_yaml_text;
+pub(crate) use events::YamlEvents;
 
 /// Memory for the tree of one text. A text of 10 MiB, the limit for manifests, with 500,000 values fits.
 const MAX_TREE_BYTES: usize = 32 << 20;
-
-/// How many tabs after a colon are replaced in one text. `key:<tab>value` is valid YAML, and the kubelet accepts it,
-/// but the parser rejects some of these tabs. Each time, the tab is replaced by spaces and the text is parsed again.
-const MAX_TAB_REPAIRS: usize = 64;
-const TAB_REJECTED: &str = "':' must be followed by a valid YAML whitespace";
 
 /// Parses the first document of a YAML text. The text is UTF-8, or UTF-16 with a byte order mark.
 ///
 /// # Errors
 /// The text is not valid YAML, has no value, or exceeds a limit.
 pub fn parse_yaml(bytes: &[u8]) -> Result<TreeNode, TextError> {
-    let mut text = encoding::decode(bytes)?;
-    for _ in 0..MAX_TAB_REPAIRS {
-        let mut loader = Loader::new(&text);
-        let result = loader.run();
-        let Some(index) = loader.rejected_tab_end else { return result };
-        text = Cow::Owned(replace_tabs_before(&text, index));
-    }
+    let text = encoding::decode(bytes)?;
     Loader::new(&text).run()
-}
-
-/// Replaces the tabs directly before the character `index` by spaces.
-fn replace_tabs_before(text: &str, index: usize) -> String {
-    let end = text.char_indices().nth(index).map_or(text.len(), |(offset, _)| offset);
-    let (before, after) = text.split_at(end);
-    let kept = before.trim_end_matches('\t');
-    format!("{kept}{}{after}", " ".repeat(before.len() - kept.len()))
 }
 
 /// A sequence or mapping whose end the parser has not reached yet.
@@ -86,30 +69,21 @@ enum Notation {
 /// Builds the tree from the events of the parser.
 struct Loader<'text> {
     text: &'text str,
-    parser: Parser<'text, StrInput<'text>>,
+    events: YamlEvents<'text>,
     open: Vec<OpenCollection>,
     /// Complete values by the parser's anchor number. An alias to a missing anchor is inside the anchored value.
     anchors: HashMap<usize, Anchored>,
     /// Memory that the tree and the anchored values take.
     tree_bytes: usize,
-    /// Set if the parser rejected a tab after a colon: the index of the character after the tab.
-    rejected_tab_end: Option<usize>,
 }
 
 impl<'text> Loader<'text> {
     fn new(text: &'text str) -> Self {
-        Self {
-            text,
-            parser: Parser::new_from_str(text),
-            open: Vec::new(),
-            anchors: HashMap::new(),
-            tree_bytes: 0,
-            rejected_tab_end: None,
-        }
+        Self { text, events: YamlEvents::new(text), open: Vec::new(), anchors: HashMap::new(), tree_bytes: 0 }
     }
 
     fn run(&mut self) -> Result<TreeNode, TextError> {
-        while let Some(event) = self.parser.next_event() {
+        while let Some(event) = self.events.next() {
             let (event, span) = event.map_err(|error| self.syntax_error(&error))?;
             if let Event::StreamEnd = event {
                 break;
@@ -135,7 +109,7 @@ impl<'text> Loader<'text> {
                     && let Content::Mapping { key: key @ None, .. } = &mut collection.content
                 {
                     let is_plain = style == ScalarStyle::Plain && tag.is_none();
-                    let is_merge = |tag: &Cow<'_, Tag>| tag.is_yaml_core_schema() && tag.suffix == "merge";
+                    let is_merge = |tag: &Cow<'_, Tag>| scalar::standard_name(tag) == Some("merge");
                     if text == "<<" && (is_plain || tag.as_ref().is_some_and(is_merge)) {
                         *key = Some(PendingKey::Merge);
                         return Ok(None);
@@ -145,8 +119,8 @@ impl<'text> Loader<'text> {
                     scalar::resolve(&text, style, tag.as_deref()).map_err(|reason| error_at(at, reason))?;
                 self.attach(TreeNode { line, value }, anchor, Notation::Inline, at)
             }
-            Event::SequenceStart(anchor, _) => self.begin(anchor, Content::Sequence(Vec::new()), at),
-            Event::MappingStart(anchor, _) => {
+            Event::SequenceStart(_, anchor, _) => self.begin(anchor, Content::Sequence(Vec::new()), at),
+            Event::MappingStart(_, anchor, _) => {
                 self.begin(anchor, Content::Mapping { members: Vec::new(), key: None }, at)
             }
             Event::SequenceEnd | Event::MappingEnd => {
@@ -170,11 +144,8 @@ impl<'text> Loader<'text> {
                 let node = anchored.node.clone();
                 self.attach(node, 0, Notation::Alias, at)
             }
-            Event::Nothing
-            | Event::StreamStart
-            | Event::StreamEnd
-            | Event::DocumentStart(_)
-            | Event::DocumentEnd => Ok(None),
+            // The other events mark the stream and its documents.
+            _ => Ok(None),
         }
     }
 
@@ -219,13 +190,9 @@ impl<'text> Loader<'text> {
         Ok(None)
     }
 
-    /// Converts an error of the parser. Tabs are the most common cause, so the messages about them say what to do.
-    fn syntax_error(&mut self, error: &ScanError) -> TextError {
+    /// Converts an error of the parser. Tabs are the most common cause, so the message about them says what to do.
+    fn syntax_error(&self, error: &ScanError) -> TextError {
         let at = error.marker();
-        if error.info() == TAB_REJECTED {
-            self.rejected_tab_end = Some(at.index());
-            return error_at(at, "a tab after ':'; put a space there");
-        }
         let has_tab_in_indentation =
             |line: &str| line.chars().take_while(|c| c.is_whitespace()).any(|c| c == '\t');
         if self.text.lines().nth(at.line().saturating_sub(1)).is_some_and(has_tab_in_indentation) {

@@ -2,7 +2,6 @@
 //!
 //! A line that begins with `---` ends a document. JSON objects can also follow each other without such a line.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
 use serde_json::value::RawValue;
@@ -20,10 +19,6 @@ const MAX_DOCUMENT_BYTES: usize = 10 << 20;
 /// The memory for the objects of all documents. Aliases can make them much larger than their text.
 const MAX_OBJECT_BYTES: usize = 256 << 20;
 
-/// How many spaces [`indent_flow_lines`] adds to one document. Each costs a run of the parser.
-const MAX_ADDED_SPACES: usize = 64;
-const FLOW_INDENTATION_ERRORS: [&str; 2] = ["invalid indentation", "invalid indentation in flow construct"];
-
 /// The memory that remains for objects. This also limits the time.
 pub(super) struct Budget(usize);
 
@@ -31,7 +26,7 @@ pub(super) struct Budget(usize);
 pub(super) struct Document<'a> {
     /// Where the input has it.
     pub(super) range: Range<usize>,
-    text: Cow<'a, str>,
+    text: &'a str,
     /// What the text means, with aliases expanded.
     pub(super) value: Value,
     /// The same, with line numbers.
@@ -71,11 +66,11 @@ impl Document<'_> {
     /// Returns the text with as few edits as it needs to mean `changed`.
     pub(super) fn rewrite(&self, changed: &Value) -> Result<String, Remark> {
         let attempt = || {
-            let layout = layout::parse(&self.text, self.notation.is_json).ok()??;
+            let layout = layout::parse(self.text, self.notation.is_json).ok()??;
             let is_added = |item: &Value| {
                 pod::is_added(item) || host_alias::is_added(item) || super::no_proxy::is_added(item)
             };
-            let text = edit::apply(&self.text, self.notation, &layout, &self.value, changed, is_added)?;
+            let text = edit::apply(self.text, self.notation, &layout, &self.value, changed, is_added)?;
             // YAML has more notations than `edit` knows. So never print a text without reading it again.
             let value = to_value(&parse_tree(&text, self.notation).ok()?, &mut Budget::new()).ok()?;
             (value == *changed).then_some(text)
@@ -99,8 +94,7 @@ pub(super) fn parse<'a>(input: &'a str, budget: &mut Budget) -> Result<Vec<Docum
         counted = start;
         let notation = Notation { is_json, newline: if text.contains("\r\n") { "\r\n" } else { "\n" } };
         let range = start..start + text.len();
-        let mut text = Cow::Borrowed(text);
-        let parsed = parse_one(&mut text, notation, budget);
+        let parsed = parse_one(text, notation, budget);
         let parsed = parsed.map_err(|error| Remark::new(lines_before + error.line, error.message))?;
         if let Some((tree, value)) = parsed {
             documents.push(Document { range, text, value, tree, lines_before, notation });
@@ -143,7 +137,7 @@ fn is_blank_or_comment(line: &str) -> bool {
 
 /// Returns `None` for a document that cannot matter for pods. Lines count from the start of the text.
 fn parse_one(
-    text: &mut Cow<'_, str>,
+    text: &str,
     notation: Notation,
     budget: &mut Budget,
 ) -> Result<Option<(TreeNode, Value)>, Remark> {
@@ -153,7 +147,7 @@ fn parse_one(
         return Err(Remark::new(1, format!("the document has more than {limit} MiB; split it")));
     }
     // For the same mistake, the parser of values has the better message.
-    let layout = indent_flow_lines(text, notation)
+    let layout = layout::parse(text, notation.is_json)
         .map_err(|error| parse_tree(text, notation).err().map_or(error, remark))?;
     let Some(layout) = layout else { return Ok(None) };
     // Other kinds can have values that no pod has, such as `!!binary`.
@@ -176,21 +170,6 @@ fn parse_one(
 
 fn member<'a>(node: &'a LayoutNode, key: &str) -> Option<&'a LayoutNode> {
     node.entries().iter().rfind(|entry| entry.name() == Some(key)).map(|entry| &entry.value)
-}
-
-/// Returns the layout of a document. kubectl accepts a line within brackets at any indentation, and people often put the
-/// `]` below its key. YAML forbids that, so this indents such lines.
-fn indent_flow_lines(text: &mut Cow<'_, str>, notation: Notation) -> Result<Option<LayoutNode>, Remark> {
-    for _ in 0..MAX_ADDED_SPACES {
-        match layout::parse(text, notation.is_json) {
-            Err(error) if FLOW_INDENTATION_ERRORS.contains(&&*error.message) => {
-                let start = text.split_inclusive('\n').take(error.line.saturating_sub(1)).map(str::len).sum();
-                text.to_mut().insert(start, ' ');
-            }
-            result => return result,
-        }
-    }
-    layout::parse(text, notation.is_json)
 }
 
 fn parse_tree(text: &str, notation: Notation) -> Result<TreeNode, TextError> {

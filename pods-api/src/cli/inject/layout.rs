@@ -5,9 +5,10 @@
 
 use std::ops::Range;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+use serde_saphyr::granit_parser::{Event, ScalarStyle};
 
 use super::Remark;
+use crate::wire::YamlEvents;
 
 /// Limits of the tree. They are those of `wire`.
 const MAX_DEPTH: usize = 128;
@@ -47,7 +48,7 @@ pub(super) struct LayoutEntry {
 
 struct LayoutReader<'a> {
     text: &'a str,
-    parser: Parser<'a, StrInput<'a>>,
+    events: YamlEvents<'a>,
     /// The end of what has been read.
     cursor: usize,
     /// The last result of [`LayoutReader::peek`], so that no comment is scanned twice.
@@ -89,12 +90,12 @@ impl LayoutEntry {
 pub(super) fn parse(text: &str, is_json: bool) -> Result<Option<LayoutNode>, Remark> {
     let text = &simplify(text, is_json);
     let mut reader =
-        LayoutReader { text, parser: Parser::new_from_str(text), cursor: 0, peeked: 0, line: 1, nodes: 0 };
+        LayoutReader { text, events: YamlEvents::new(text), cursor: 0, peeked: 0, line: 1, nodes: 0 };
     let mut root = None;
     loop {
         match reader.next()? {
             (Event::StreamEnd, _) => break,
-            (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd, _) => {}
+            (Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd, _) => {}
             _ if root.is_some() => {
                 return Err(Remark::new(reader.line, "put a line with --- between documents"));
             }
@@ -118,7 +119,7 @@ fn simplify(text: &str, is_json: bool) -> String {
 
 impl<'a> LayoutReader<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Range<usize>), Remark> {
-        let Some(event) = self.parser.next_event() else { return Ok((Event::StreamEnd, 0..0)) };
+        let Some(event) = self.events.next() else { return Ok((Event::StreamEnd, 0..0)) };
         let (event, span) = event.map_err(|error| Remark::new(error.marker().line(), error.info()))?;
         self.line = span.start.line();
         let length = self.text.len();
@@ -149,8 +150,8 @@ impl<'a> LayoutReader<'a> {
                 LayoutNode { range, anchor, shape: Shape::Scalar(text.into_owned()) }
             }
             Event::Alias(anchor) => LayoutNode { range: span, anchor: 0, shape: Shape::Alias(anchor) },
-            Event::SequenceStart(anchor, _) => self.collection(b'[', anchor, span.start, depth)?,
-            Event::MappingStart(anchor, _) => self.collection(b'{', anchor, span.start, depth)?,
+            Event::SequenceStart(_, anchor, _) => self.collection(b'[', anchor, span.start, depth)?,
+            Event::MappingStart(_, anchor, _) => self.collection(b'{', anchor, span.start, depth)?,
             _ => return Err(Remark::new(self.line, "a value is missing")),
         };
         self.cursor = node.range.end;

@@ -1,6 +1,6 @@
 //! Resolves YAML scalars to JSON values, as go-yaml v2 and Go's encoding/json do.
 
-use saphyr_parser::{ScalarStyle, Tag};
+use serde_saphyr::granit_parser::{ScalarStyle, Tag};
 
 use super::super::tree::Value;
 
@@ -14,13 +14,17 @@ enum ScalarValue<'text> {
     String(&'text str),
 }
 
+/// Returns `int` for the tag `!!int`. Unlike [`Tag::core_suffix`], also knows the tags of YAML 1.1.
+pub(super) fn standard_name(tag: &Tag) -> Option<&str> {
+    (tag.handle() == "tag:yaml.org,2002:").then_some(tag.suffix())
+}
+
 /// Converts a scalar to a JSON value.
 ///
 /// # Errors
 /// The text does not match its tag, or JSON has no such value. Returns the reason.
 pub(super) fn resolve(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
-    // `int` for the tag `!!int`.
-    let core_tag = tag.filter(|tag| tag.is_yaml_core_schema()).map(|tag| &*tag.suffix);
+    let core_tag = tag.and_then(standard_name);
     let is_string = match (tag, core_tag) {
         (None, _) => style != ScalarStyle::Plain,
         (_, Some("binary")) => {
@@ -28,7 +32,7 @@ pub(super) fn resolve(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Resu
         }
         (_, Some(name)) => !matches!(name, "bool" | "int" | "float" | "null"),
         // With the tag `!`, go-yaml resolves even a quoted text as if it had no quotes.
-        (Some(tag), None) => !(tag.handle.is_empty() && tag.suffix == "!"),
+        (Some(tag), None) => !(tag.handle().is_empty() && tag.suffix() == "!"),
     };
     if is_string {
         return Ok(Value::String(text.into()));

@@ -123,7 +123,7 @@ fn only_the_first_document_is_read() {
     parses("# comment\n---\na: 1\n---\n\tbroken: [\n", r#"{"a":1}"#);
     parses("a: 1\n...\n%nonsense\n", r#"{"a":1}"#);
     parses("%YAML 1.1\n---\na: 1\n", r#"{"a":1}"#);
-    fails("---\n---\na: 1\n", 2, 1, "the first document is empty");
+    fails("---\n---\na: 1\n", 1, 4, "the first document is empty");
     fails("null\n---\na: 1\n", 1, 1, "the first document is empty");
     fails("", 1, 1, "the file has no document");
     fails("# only a comment\n", 1, 1, "the file has no document");
@@ -209,14 +209,14 @@ fn tabs_are_allowed_except_in_the_indentation() {
         "a:\t1\t# comment\n\"\u{e9}\":\t\tx\nt: |\n  k:\tv\n",
         "{\"a\":1,\"\u{e9}\":\"x\",\"t\":\"k:\\tv\\n\"}",
     );
-    parses("a:\tx\n".repeat(MAX_TAB_REPAIRS), &format!("{{{}}}", [r#""a":"x""#; MAX_TAB_REPAIRS].join(",")));
-    fails("a:\tx\n".repeat(MAX_TAB_REPAIRS + 1), 65, 4, "a tab after ':'");
+    parses("a:\tx\n".repeat(100), &format!("{{{}}}", [r#""a":"x""#; 100].join(",")));
 }
 
 #[test]
 fn syntax_errors_have_a_position() {
     fails("a: b\n- c\n", 2, 3, "did not find expected key");
-    fails("a: [1, 2\n", 2, 1, "");
+    fails("a: [1, 2\n", 1, 4, "unclosed bracket");
+    fails("a: [1, , 2]\n", 1, 8, "did not find expected node content");
     fails("a: 'text\n", 1, 4, "");
 }
 

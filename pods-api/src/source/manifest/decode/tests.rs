@@ -71,7 +71,7 @@ fn only_the_first_document_is_decoded() {
     let other = MINIMAL.replace("web", "other");
     let text = format!("# first\n---\n{MINIMAL}---\n{other}---\nnot: [closed\n");
     assert_eq!(decode_text(text).unwrap().pod.name.as_str(), "web-node-1");
-    fails(format!("---\n---\n{MINIMAL}"), "2: column 1: the first document is empty");
+    fails(format!("---\n---\n{MINIMAL}"), "1: column 4: the first document is empty");
     fails("", "1: the file is empty");
 }
 
