@@ -17,29 +17,39 @@ const MAX_REPORT_DELAY: Duration = Duration::from_secs(10);
 /// The same wait for the report that the sandbox of a finished pod has stopped.
 const MAX_SANDBOX_REPORT_DELAY: Duration = Duration::from_secs(120);
 
-/// Returns the status on which kubelet and runtime agree, if only what was shown before makes `status` differ
-/// from it. That is the status that a server would derive if it had shown nothing yet.
+/// Returns the status on which the kubelet's report and the runtime agree, if the derived `status` differs
+/// from it only because of what this server has served before.
+///
+/// For example, this server has served a restart count of 3, and the kubelet counts from 0 after a reboot.
+/// `status` then still has 3, and the result has 0. The caller switches to the result after a [`wait`].
 ///
 /// `None` means that `status` stays: nothing contradicts it, or the kubelet's report may not overrule it.
 pub(super) fn other_status(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> Option<v1::PodStatus> {
-    let base = inputs.base?;
+    // Only a current report can overrule `status`. That of a disconnected source can be of any age, and one
+    // without a start time is from before the kubelet began the pod.
+    let report = inputs.base?;
     let is_from_connected_source = inputs.origin != BaseOrigin::LastKnown;
-    let has_kubelet_begun = base.start_time.is_some();
+    let has_kubelet_begun = report.start_time.is_some();
     if !is_from_connected_source || !has_kubelet_begun {
         return None;
     }
-    let is_contradicted = inputs.previous.is_some() && !has_same_states(base, status);
-    if !is_contradicted || may_be_removed(inputs, base) {
+
+    let has_served_before = inputs.previous.is_some();
+    if !has_served_before || has_same_states(report, status) {
+        return None;
+    }
+    if may_have_ended_unreported(inputs, report) {
         return None;
     }
 
-    let nothing_shown = StatusInputs { previous: None, ..*inputs };
-    let may_replace_all = entry::all(status).all(|shown| may_report_replace(&nothing_shown, shown));
-    if !may_replace_all || is_ending(&nothing_shown, base) {
+    // From here on, the rules get the inputs of a server that has served nothing yet.
+    let fresh_inputs = StatusInputs { previous: None, ..*inputs };
+    let may_replace_all = entry::all(status).all(|entry| may_report_replace(&fresh_inputs, entry));
+    if !may_replace_all || is_kubelet_ending_pod(&fresh_inputs, report) {
         return None;
     }
 
-    let agreed = derive(&nothing_shown);
+    let agreed = derive(&fresh_inputs);
     if has_same_states(&agreed, status) { None } else { Some(agreed) }
 }
 
@@ -69,32 +79,39 @@ fn awaits_end_of_sandbox(origin: BaseOrigin, status: &v1::PodStatus, agreed: &v1
     origin == BaseOrigin::ApiServer && phase::is_terminal(agreed.phase()) && revives_sandbox
 }
 
-/// Whether the kubelet may have ended the pod and removed its containers, while its reports wait for the API server. That
-/// wait has no limit, and the empty runtime would agree with a report from before the first container.
-fn may_be_removed(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
-    let may_report_be_stuck = inputs.origin == BaseOrigin::ApiServer && !phase::is_terminal(base.phase());
+/// Whether the kubelet may have ended the pod and removed its containers, without being able to report that.
+///
+/// The kubelet's reports can wait for the API server without a limit. Meanwhile, the empty runtime would
+/// agree with an old `report` from before the first container.
+fn may_have_ended_unreported(inputs: &StatusInputs<'_>, report: &v1::PodStatus) -> bool {
+    let may_report_be_stuck = inputs.origin == BaseOrigin::ApiServer && !phase::is_terminal(report.phase());
     let lacks_sandbox = inputs.has_runtime && inputs.runtime.active_sandbox().is_none();
     if !may_report_be_stuck || !lacks_sandbox {
         return false;
     }
 
+    // Look for a served container that the runtime no longer has. One that started before the boot does not
+    // count, because the runtime can drop containers in a reboot.
     let booted_at = inputs.booted_at.unwrap_or_default();
     let started_since_boot =
         |entry| entry::started_at(entry).is_some_and(|start| start.seconds() > booted_at);
-    let mut shown = inputs.previous.into_iter().flat_map(entry::all);
-    shown.any(|entry| entry::names_unknown_container(entry, inputs.runtime) && started_since_boot(entry))
+    let mut served = inputs.previous.into_iter().flat_map(entry::all);
+    served.any(|entry| entry::names_unknown_container(entry, inputs.runtime) && started_since_boot(entry))
 }
 
-/// Whether the kubelet is about to end the pod. It reports the final phase to the API server only after it has stopped
-/// the sandbox, which can take long. Its own socket shows that phase at once.
-fn is_ending(inputs: &StatusInputs<'_>, base: &v1::PodStatus) -> bool {
-    if phase::is_terminal(base.phase()) {
-        return entry::all(base).any(entry::is_running);
+/// Whether the kubelet is about to end the pod, so that a newer report will follow `report`.
+fn is_kubelet_ending_pod(inputs: &StatusInputs<'_>, report: &v1::PodStatus) -> bool {
+    // In a final phase, the kubelet still has to stop the containers that run.
+    if phase::is_terminal(report.phase()) {
+        return entry::all(report).any(entry::is_running);
     }
+    // The kubelet's own socket would show a final phase at once.
     if inputs.origin != BaseOrigin::ApiServer {
         return false;
     }
 
+    // The API server gets the final phase only after the kubelet has stopped the sandbox, which can take
+    // long. Until then, only the exits of the containers show that the pod is over.
     let context = Context { inputs: *inputs, facts: &PodFacts::new(inputs.pod) };
     let containers = containers::derive(&context, |name| choose(inputs, name));
     phase::final_phase(&containers).is_some()

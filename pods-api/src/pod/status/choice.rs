@@ -1,7 +1,11 @@
 //! Decides whose word counts for a container: the kubelet's, the runtime's, or the status that was shown last.
 //!
-//! Each of them can be late. But a container only advances, and a later attempt outranks every earlier one. So the one
-//! that is furthest counts, and the kubelet if there are several.
+//! An *entry* is the `ContainerStatus` of one container of the spec. The *reported* entry is in the kubelet's
+//! report, and the *shown* entry is in the status that clients got last. Each restart of a container is a new
+//! *attempt*, with a container ID of its own.
+//!
+//! Each source can be late. But a container only advances: from waiting to running to exited, and then to the
+//! next attempt. So the source that is furthest on this way counts, and the kubelet wins a tie.
 
 use std::cmp::Ordering;
 
@@ -25,69 +29,94 @@ pub(super) enum Witness<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Choice<'a> {
     pub(super) witness: Witness<'a>,
-    /// Its newest attempt in the runtime, unless a later one is known.
+    /// Its newest attempt in the runtime, unless `furthest_entry` is about a later one.
     pub(super) newest: Option<&'a Container>,
     /// The kubelet's entry, or the shown one if that is further.
-    pub(super) last: Option<&'a v1::ContainerStatus>,
+    pub(super) furthest_entry: Option<&'a v1::ContainerStatus>,
 }
 
-/// Finds out who knows the newest state of the container with this name.
+/// Finds out who knows the newest state of the container with this name: the kubelet's report, the status
+/// that clients got last (`shown`), or the runtime.
+///
+/// Each can be late, so the one that is furthest counts. A container advances from waiting to running to
+/// exited, and then to its next attempt.
 pub(super) fn choose<'a>(inputs: &StatusInputs<'a>, name: &'a str) -> Choice<'a> {
-    let reported = entry::find(inputs.base, name).filter(|entry| !is_refuted(inputs, entry));
-    let shown = entry::find(inputs.previous, name).filter(|entry| !is_refuted(inputs, entry));
+    // First compare the container's entries in the two statuses.
+    let reported = entry::find(inputs.base, name).filter(|entry| !has_disproved_exit(inputs, entry));
+    let shown = entry::find(inputs.previous, name).filter(|entry| !has_disproved_exit(inputs, entry));
     let is_shown_ahead = match (shown, reported) {
         (Some(shown), Some(reported)) => is_ahead(shown, reported),
         (Some(_), None) => true,
         (None, _) => false,
     };
-    let last = if is_shown_ahead { shown } else { reported };
+    let furthest_entry = if is_shown_ahead { shown } else { reported };
 
-    let newest = match (inputs.runtime.named(name).next(), last) {
-        (Some(newest), Some(last)) if is_superseded(inputs, newest, last) => None,
-        (newest, _) => newest,
+    // The runtime's newest container does not count if that entry is already about a later attempt.
+    let newest = match (inputs.runtime.named(name).next(), furthest_entry) {
+        (Some(container), Some(entry)) if is_superseded(inputs, container, entry) => None,
+        (container, _) => container,
     };
 
-    let witness = match (newest, last) {
-        (Some(newest), _) => witness_of(inputs, newest, reported, shown),
-        // The runtime was listed after the last report, so it would have a container that runs.
-        (None, Some(last)) if entry::is_running(last) && !inputs.is_base_newer => Witness::Nobody,
-        (None, Some(last)) if reboot::ran_in_earlier_boot(inputs, last) => Witness::Nobody,
-        (None, Some(last)) if is_shown_ahead => Witness::Shown(last),
-        (None, Some(last)) => Witness::Kubelet(last),
+    let witness = match (newest, furthest_entry) {
+        (Some(container), _) => witness_of(inputs, container, reported, shown),
+        (None, Some(entry)) if has_vanished(inputs, entry) => Witness::Nobody,
+        (None, Some(entry)) if is_shown_ahead => Witness::Shown(entry),
+        (None, Some(entry)) => Witness::Kubelet(entry),
         (None, None) => Witness::Nobody,
     };
-    Choice { witness, newest, last }
+    Choice { witness, newest, furthest_entry }
+}
+
+/// Whether an entry shows a container as running that must have ended. Assumes that the runtime lacks it.
+fn has_vanished(inputs: &StatusInputs<'_>, entry: &v1::ContainerStatus) -> bool {
+    // If the runtime was listed after the last report, it would have a container that runs.
+    let is_missing_from_newer_list = entry::is_running(entry) && !inputs.is_base_newer;
+    is_missing_from_newer_list || reboot::ran_in_earlier_boot(inputs, entry)
 }
 
 /// Whether an entry has an exit that this server only presumed, and the runtime shows that container as
 /// running.
-fn is_refuted(inputs: &StatusInputs<'_>, entry: &v1::ContainerStatus) -> bool {
+fn has_disproved_exit(inputs: &StatusInputs<'_>, entry: &v1::ContainerStatus) -> bool {
     let still_runs = |it: &Container| it.state == RunState::Running && entry::is_about(entry, it);
     entry::terminated(entry).is_some_and(exit::is_presumed)
         && inputs.runtime.named(entry.name()).any(still_runs)
 }
 
-/// Who knows the most about a container that the runtime has. The kubelet wins a tie.
+/// Who knows the most about a `container` that the runtime has. The kubelet wins a tie.
+///
+/// `reported` is the kubelet's entry with the container's name, and `shown` is the one that clients got last.
+/// Either can be about another attempt.
 fn witness_of<'a>(
     inputs: &StatusInputs<'_>,
     container: &'a Container,
     reported: Option<&'a v1::ContainerStatus>,
     shown: Option<&'a v1::ContainerStatus>,
 ) -> Witness<'a> {
-    if let Some(reported) = reported {
-        // An entry about another container has the progress `None`, which is the least.
-        let in_report = ContainerProgress::of_container_in(reported, container);
-        let in_shown = shown.and_then(|shown| ContainerProgress::of_container_in(shown, container));
-        let in_runtime = Some(ContainerProgress::of_container(container));
-        let is_furthest = in_report >= in_runtime && in_report >= in_shown;
-        if is_furthest && !is_corrected(inputs, reported, container) {
-            return Witness::Kubelet(reported);
-        }
+    if let Some(reported) = reported
+        && is_report_up_to_date(reported, shown, container)
+        && !does_runtime_correct_exit(inputs, reported, container)
+    {
+        return Witness::Kubelet(reported);
     }
-    match shown {
-        Some(shown) if outlasts(shown, container) => Witness::Shown(shown),
-        _ => Witness::Runtime(container),
+    if let Some(shown) = shown
+        && is_ahead_of_runtime(shown, container)
+    {
+        return Witness::Shown(shown);
     }
+    Witness::Runtime(container)
+}
+
+/// Whether the kubelet's entry is about `container`, and neither the runtime nor the `shown` entry has a
+/// later state of that container.
+fn is_report_up_to_date(
+    reported: &v1::ContainerStatus,
+    shown: Option<&v1::ContainerStatus>,
+    container: &Container,
+) -> bool {
+    let Some(in_report) = ContainerProgress::of_container_in(reported, container) else { return false };
+    let in_runtime = ContainerProgress::of_container(container);
+    let in_shown = shown.and_then(|shown| ContainerProgress::of_container_in(shown, container));
+    in_report >= in_runtime && in_shown.is_none_or(|in_shown| in_report >= in_shown)
 }
 
 /// Whether a report of the kubelet takes back something that was shown.
@@ -101,28 +130,36 @@ pub(super) fn is_behind(report: &v1::PodStatus, shown: &v1::PodStatus) -> bool {
     (phase::is_terminal(shown.phase()) && !is_final) || entry::all(shown).any(is_taken_back)
 }
 
-/// Whether a shown entry is about a later attempt than a reported one, or about a later state of the same.
+/// Whether the entry that clients got last (`shown`) is further than the kubelet's entry with the same name.
+///
+/// It is further if it is about a later attempt, or about a later state of the same attempt. For example,
+/// `shown` has an exit, and `reported` still has that container as running.
 pub(super) fn is_ahead(shown: &v1::ContainerStatus, reported: &v1::ContainerStatus) -> bool {
+    // This server can guess that an init container has completed. A wrong guess is no progress.
     if is_completion_disproved(shown, reported) {
         return false;
     }
 
-    let is_same_container =
-        !shown.container_id().is_empty() && shown.container_id() == reported.container_id();
-    let attempt_order = if is_same_container {
-        // An entry that was reset keeps its ID, but is about the next attempt.
-        entry::is_reset(shown).cmp(&entry::is_reset(reported))
-    } else {
-        match (follows(shown, reported), follows(reported, shown)) {
-            (true, false) => Ordering::Greater,
-            (false, true) => Ordering::Less,
-            _ => shown.restart_count().cmp(&reported.restart_count()),
-        }
-    };
-    match attempt_order {
+    match compare_attempts(shown, reported) {
         Ordering::Greater => true,
         Ordering::Less => false,
         Ordering::Equal => ContainerProgress::of_entry(shown) > ContainerProgress::of_entry(reported),
+    }
+}
+
+/// Compares the attempts that two entries with one name are about. `Greater` means that `one` has the later.
+fn compare_attempts(one: &v1::ContainerStatus, other: &v1::ContainerStatus) -> Ordering {
+    let has_same_id = !one.container_id().is_empty() && one.container_id() == other.container_id();
+    if has_same_id {
+        // To restart all containers, the kubelet resets their entries. Such an entry keeps its ID, but is
+        // about the next attempt.
+        return entry::is_reset(one).cmp(&entry::is_reset(other));
+    }
+    match (follows(one, other), follows(other, one)) {
+        (true, false) => Ordering::Greater,
+        (false, true) => Ordering::Less,
+        // Start times and `lastState` show no order, or contradict each other.
+        _ => one.restart_count().cmp(&other.restart_count()),
     }
 }
 
@@ -142,52 +179,82 @@ fn follows(entry: &v1::ContainerStatus, other: &v1::ContainerStatus) -> bool {
         || (!entry.container_id().is_empty() && has_last_exit_of(entry, entry::bare_id(other.container_id())))
 }
 
+/// Whether the `lastState` of an entry has the exit of the container with this ID.
 fn has_last_exit_of(entry: &v1::ContainerStatus, id: &str) -> bool {
     !id.is_empty()
         && entry::last_terminated(entry).is_some_and(|exit| entry::bare_id(exit.container_id()) == id)
 }
 
-/// Whether `last` is about a later attempt than `container`: the runtime has not shown it yet, or has removed it first.
-fn is_superseded(inputs: &StatusInputs<'_>, container: &Container, last: &v1::ContainerStatus) -> bool {
-    let is_about_container = ContainerProgress::of_container_in(last, container).is_some();
+/// Whether `entry` is about a later attempt than `container`, which is the runtime's newest with that name.
+fn is_superseded(inputs: &StatusInputs<'_>, container: &Container, entry: &v1::ContainerStatus) -> bool {
+    let is_about_container = ContainerProgress::of_container_in(entry, container).is_some();
     if is_about_container {
-        return entry::is_reset(last);
+        // To restart all containers, the kubelet resets their entries. Such an entry keeps its ID, but is
+        // about the next attempt.
+        return entry::is_reset(entry);
+    }
+    if !is_earlier_attempt(inputs, container, entry) {
+        return false;
     }
 
-    // The count that was shown for this container comes before the runtime's.
-    let restart_count = match entry::find(inputs.previous, &container.name) {
-        Some(shown) if entry::is_about(shown, container) && !entry::is_reset(shown) => shown.restart_count(),
-        _ => container.restart_count,
-    };
-    let is_created_after_last = is_later(convert::time(container.created_at), entry::started_at(last));
-    let precedes_last = !is_created_after_last || has_last_exit_of(last, container.id.as_str());
-    let is_earlier_attempt = restart_count < last.restart_count() && precedes_last;
-
-    // There must also be a reason why the runtime lacks the later attempt.
-    let is_left_over =
-        container.state == RunState::Exited && entry::names_unknown_container(last, inputs.runtime);
-    is_earlier_attempt && (inputs.is_base_newer || is_left_over)
+    // There must also be a reason why the runtime lacks the later attempt. Either that attempt was created
+    // after the runtime was listed, or it was removed before the exited `container`, as by `crictl rm`.
+    let may_be_newer_than_list = inputs.is_base_newer;
+    let was_removed_first =
+        container.state == RunState::Exited && entry::names_unknown_container(entry, inputs.runtime);
+    may_be_newer_than_list || was_removed_first
 }
 
-/// Whether a shown entry says more about a container than the runtime and the kernel do now.
-fn outlasts(shown: &v1::ContainerStatus, container: &Container) -> bool {
+/// Whether `container` came before the other container that `entry` is about.
+fn is_earlier_attempt(inputs: &StatusInputs<'_>, container: &Container, entry: &v1::ContainerStatus) -> bool {
+    if restart_count_of(inputs, container) >= entry.restart_count() {
+        return false;
+    }
+
+    // A lower count is no proof, because a kubelet can count from 0 again. So a container that was created
+    // after the entry's has started counts as earlier only if the entry has it in `lastState`.
+    let is_created_later = is_later(convert::time(container.created_at), entry::started_at(entry));
+    !is_created_later || has_last_exit_of(entry, container.id.as_str())
+}
+
+/// The restart count that clients got for this container, or else the runtime's. The former can be higher,
+/// because a served count does not fall when the runtime counts from 0 again.
+fn restart_count_of(inputs: &StatusInputs<'_>, container: &Container) -> i32 {
+    match entry::find(inputs.previous, &container.name) {
+        Some(shown) if entry::is_about(shown, container) && !entry::is_reset(shown) => shown.restart_count(),
+        _ => container.restart_count,
+    }
+}
+
+/// Whether the entry that clients got last (`shown`) says more about `container` than the runtime and the
+/// kernel do now. Always `false` if the entry is about another container.
+fn is_ahead_of_runtime(shown: &v1::ContainerStatus, container: &Container) -> bool {
     match ContainerProgress::of_container_in(shown, container) {
+        // A shown exit stays until the runtime has the exit, too, or an event brings a new exit code.
         Some(ContainerProgress::Exited) => {
-            let real_exit = entry::exit(shown).filter(|exit| !exit::is_made_up(exit));
-            let shown_code = real_exit.map(|exit| exit.exit_code());
-            let event_code = container.unconfirmed_exit.and_then(|exit| exit.code);
-            let has_event_other_code = event_code.is_some() && event_code != shown_code;
-            container.state != RunState::Exited && !has_event_other_code
+            container.state != RunState::Exited && !has_event_new_exit_code(shown, container)
         }
+        // A container that was shown as running does not go back to waiting.
         Some(ContainerProgress::Running) => {
             container.state == RunState::Created && container.unconfirmed_exit.is_none()
         }
-        _ => false,
+        Some(ContainerProgress::Waiting) | None => false,
     }
 }
 
-/// Whether the runtime knows better how a container has ended. A saved base can have an exit from the kernel.
-fn is_corrected(inputs: &StatusInputs<'_>, entry: &v1::ContainerStatus, container: &Container) -> bool {
+/// Whether an event has reported an exit code of `container`, and `shown` has another one or a placeholder.
+fn has_event_new_exit_code(shown: &v1::ContainerStatus, container: &Container) -> bool {
+    let Some(event_code) = container.unconfirmed_exit.and_then(|exit| exit.code) else { return false };
+    entry::exit(shown).is_none_or(|exit| exit::is_made_up(exit) || exit.exit_code() != event_code)
+}
+
+/// Whether the runtime knows better than a reported `entry` how `container` has ended. After a restart of
+/// this server, the report can be a saved status, whose exit came from the kernel and not from the kubelet.
+fn does_runtime_correct_exit(
+    inputs: &StatusInputs<'_>,
+    entry: &v1::ContainerStatus,
+    container: &Container,
+) -> bool {
     inputs.origin == BaseOrigin::LastKnown
         && container.state == RunState::Exited
         && entry::terminated(entry).is_some_and(|exit| {

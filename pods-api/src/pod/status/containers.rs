@@ -49,7 +49,8 @@ fn has_passed_init_containers(context: &Context<'_>, containers: &[DerivedContai
     regular.any(|container| container.sandbox == sandbox.id)
 }
 
-/// Writes the derived statuses into the pod's status. The kubelet sorts them by name, except those of init containers.
+/// Writes the derived container statuses into the pod's status. Like the kubelet, it keeps init containers
+/// and sidecars in the order of the spec, and sorts the others by name.
 pub(super) fn set(status: &mut v1::PodStatus, containers: Vec<DerivedContainer<'_>>) {
     let mut init = Vec::new();
     let mut regular = Vec::new();
@@ -69,46 +70,47 @@ pub(super) fn set(status: &mut v1::PodStatus, containers: Vec<DerivedContainer<'
     status.ephemeral_container_statuses = ephemeral;
 }
 
-/// Derives the status of one container from its witness, and from the results of this server's own probes.
+/// Derives the status of one container of the spec. `choice` says which source knows its newest state.
 fn derive_one<'a>(
     context: &Context<'_>,
     spec: &'a SpecContainer<'_>,
     choice: Choice<'a>,
 ) -> DerivedContainer<'a> {
-    let Choice { witness, newest, last } = choice;
+    let Choice { witness, newest, furthest_entry } = choice;
     let reported = entry::find(context.inputs.base, spec.name);
     let mut status = match witness {
         Witness::Kubelet(entry) | Witness::Shown(entry) => with_late_reason(context, entry, newest),
-        Witness::Runtime(newest) => from_runtime(context, spec, newest, reported, last),
-        Witness::Nobody => match last {
-            Some(last) => lost(last),
+        Witness::Runtime(container) => from_runtime(context, spec, container, reported, furthest_entry),
+        Witness::Nobody => match furthest_entry {
+            // The entry has the container as running, but the runtime no longer has it.
+            Some(entry) => lost(entry),
             None => not_created(context, spec),
         },
     };
 
-    // A restart count never falls.
+    // A restart count never falls below the one that clients got last.
     if let Some(shown) = entry::find(context.inputs.previous, spec.name)
         && shown.restart_count() > status.restart_count()
     {
         status.restart_count = shown.restart_count;
     }
+    // While the kubelet's reports do not arrive, this server can run the container's probes itself.
     probes::apply_own_result(context, spec, &mut status);
 
-    // An ephemeral container gets no entry while the kubelet's report omits it, and it was never created.
+    // The kubelet neither starts nor lists an ephemeral container that was added too late.
     let is_omitted_by_kubelet = context.inputs.base.is_some() && reported.is_none();
-    let is_listed =
-        spec.role != Role::Ephemeral || !is_omitted_by_kubelet || !status.container_id().is_empty();
-    DerivedContainer {
-        spec,
-        newest,
-        differs_from_base: is_listed && reported != Some(&status),
-        is_listed,
-        status,
-    }
+    let was_never_created = status.container_id().is_empty();
+    let came_too_late = spec.role == Role::Ephemeral && is_omitted_by_kubelet && was_never_created;
+    let is_listed = !came_too_late;
+
+    let differs_from_base = is_listed && reported != Some(&status);
+    DerivedContainer { spec, newest, status, differs_from_base, is_listed }
 }
 
-/// Returns an entry with a reason that was not known when it was made: the container ran out of memory, or it was removed
-/// before the runtime gave one, and no kubelet will.
+/// Returns a copy of `entry` whose exits have the reasons that were not known when the entry was made.
+///
+/// The kernel can report an exit before the runtime knows its reason. `newest` is the runtime's newest
+/// container with the entry's name.
 fn with_late_reason(
     context: &Context<'_>,
     entry: &v1::ContainerStatus,
@@ -117,75 +119,115 @@ fn with_late_reason(
     let mut status = entry.clone();
     for state in [&mut status.state, &mut status.last_state].into_iter().flatten() {
         let Some(exit) = &mut state.terminated else { continue };
-        let in_runtime = newest.filter(|newest| bare_id(exit.container_id()) == newest.id.as_str());
-        match in_runtime {
+        let exited_container = newest.filter(|newest| bare_id(exit.container_id()) == newest.id.as_str());
+        match exited_container {
+            // Only the runtime knows that a container ran out of memory.
             Some(container) if &*container.reason == convert::OOM_KILLED => {
                 exit.reason = Some(convert::OOM_KILLED.to_owned());
             }
-            None if context.inputs.base.is_none() => convert::set_missing_reason(exit),
-            _ => {}
+            Some(_) => {}
+            // The container was removed or replaced, so the runtime's reason will not come.
+            None => guess_reason_unless_kubelet_reports(context, exit),
         }
     }
     status
 }
 
-/// Derives a status from the runtime's newest container.
+/// Gives an exit without a reason the one that follows from its code, such as `Error` for 137.
 ///
-/// `reported` is the kubelet's entry for this name. `last` is the same, or the shown entry if that is
-/// further.
+/// Does nothing if the kubelet reports the pod. The next report can have the real reason, like `OOMKilled`.
+fn guess_reason_unless_kubelet_reports(context: &Context<'_>, exit: &mut v1::ContainerStateTerminated) {
+    let has_report = context.inputs.base.is_some();
+    if !has_report {
+        convert::set_missing_reason(exit);
+    }
+}
+
+/// Derives a container's status from `newest`, which is the runtime's newest container with that name.
+///
+/// What the runtime does not know comes from two earlier statuses of the container. `reported` is the
+/// kubelet's. `furthest_entry` is the same, or the one that clients got last, if that has a later state.
 fn from_runtime(
     context: &Context<'_>,
     spec: &SpecContainer<'_>,
     newest: &Container,
     reported: Option<&v1::ContainerStatus>,
-    last: Option<&v1::ContainerStatus>,
+    furthest_entry: Option<&v1::ContainerStatus>,
 ) -> v1::ContainerStatus {
-    let runtime_name = context.inputs.runtime_name;
-    let mut restart_count = newest.restart_count.max(last.map_or(0, |last| last.restart_count()));
-    let mut last_state = last_terminated(context, spec, newest, last);
-    let mut state = match (newest.state, newest.unconfirmed_exit) {
-        (RunState::Exited, _) => terminated_state(messages::terminated(context, newest)),
-        (_, Some(exit)) => terminated_state(exit::unconfirmed(newest, exit, runtime_name)),
-        (RunState::Running, None) => convert::running_state(newest),
-        // A container that ran, and whose state the runtime no longer knows, counts as lost.
-        (RunState::Unknown, None) if last.is_some_and(entry::is_running) => {
-            restart_count += 1;
-            terminated_state(convert::exit(UNKNOWN_EXIT_CODE, UNKNOWN, LOST))
-        }
-        (RunState::Created | RunState::Unknown, None) => not_started_state(newest, last),
-    };
+    let mut state = state_in_runtime(context, newest, furthest_entry);
+    let mut last_exit = last_terminated(context, spec, newest, furthest_entry);
 
-    // Only the kubelet knows why it waits before a restart. Its reason stays until the runtime shows a newer container.
+    // Suppose that `newest` has exited, and the kubelet reports a wait such as `CrashLoopBackOff` before it
+    // restarts it. Only the kubelet knows that reason, so the wait stays, and the exit moves to `lastState`.
     if let Some(waiting) = reported.and_then(|reported| wait_after_exit(reported, newest))
         && state.terminated.is_some()
     {
-        last_state = state.terminated;
+        last_exit = state.terminated;
         state = convert::waiting_state(waiting.reason(), waiting.message());
     }
 
     let is_running = state.running.is_some();
     let probes = probes::started_and_ready(context, spec, newest, &state);
     let size = resources::size(context, spec, newest, is_running);
-    let shows_user =
-        context.may_predict_settings() || context.entries_of(spec.name).any(|entry| entry.user.is_some());
+    let stop_signal = if spec.has_stop_signal { newest.stop_signal.as_deref() } else { None };
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
-        last_state: Some(v1::ContainerState { terminated: last_state, ..Default::default() }),
+        last_state: Some(v1::ContainerState { terminated: last_exit, ..Default::default() }),
         state: Some(state),
         ready: Some(probes.is_ready),
-        restart_count: Some(restart_count),
+        restart_count: Some(restart_count(newest, furthest_entry)),
         image: convert::text(if newest.image.is_empty() { spec.image } else { &newest.image }),
         image_id: convert::text(&newest.image_ref),
-        container_id: Some(convert::container_id(runtime_name, newest)),
+        container_id: Some(convert::container_id(context.inputs.runtime_name, newest)),
         started: probes.is_started,
         resources: size.resources,
         allocated_resources: size.allocated,
         volume_mounts: convert::volume_mounts(context, spec, &newest.mounts),
-        user: newest.user.as_ref().filter(|_| shows_user).map(convert::user),
-        allocated_resources_status: last
-            .map_or_else(Vec::new, |last| last.allocated_resources_status.clone()),
-        stop_signal: newest.stop_signal.as_deref().filter(|_| spec.has_stop_signal).map(str::to_owned),
+        user: user(context, spec, newest),
+        allocated_resources_status: furthest_entry
+            .map_or_else(Vec::new, |entry| entry.allocated_resources_status.clone()),
+        stop_signal: stop_signal.map(str::to_owned),
     }
+}
+
+/// The state of the runtime's `newest` container, including an exit that only an event has reported so far.
+/// `furthest_entry` is the latest status that the kubelet has reported, or clients got, for that name.
+fn state_in_runtime(
+    context: &Context<'_>,
+    newest: &Container,
+    furthest_entry: Option<&v1::ContainerStatus>,
+) -> v1::ContainerState {
+    if has_runtime_lost_state(newest, furthest_entry) {
+        return terminated_state(convert::exit(UNKNOWN_EXIT_CODE, UNKNOWN, LOST));
+    }
+    match (newest.state, newest.unconfirmed_exit) {
+        (RunState::Exited, _) => terminated_state(messages::terminated(context, newest)),
+        (_, Some(exit)) => terminated_state(exit::unconfirmed(newest, exit, context.inputs.runtime_name)),
+        (RunState::Running, None) => convert::running_state(newest),
+        (RunState::Created | RunState::Unknown, None) => not_started_state(newest, furthest_entry),
+    }
+}
+
+/// Whether a container was running, and neither the runtime nor an event says what has become of it.
+fn has_runtime_lost_state(newest: &Container, furthest_entry: Option<&v1::ContainerStatus>) -> bool {
+    let is_state_unknown = newest.state == RunState::Unknown && newest.unconfirmed_exit.is_none();
+    is_state_unknown && furthest_entry.is_some_and(entry::is_running)
+}
+
+/// The higher one of the runtime's restart count and the entry's. A lost state counts as one more restart.
+fn restart_count(newest: &Container, furthest_entry: Option<&v1::ContainerStatus>) -> i32 {
+    let in_entry = furthest_entry.map_or(0, |entry| entry.restart_count());
+    let count = newest.restart_count.max(in_entry);
+    if has_runtime_lost_state(newest, furthest_entry) { count + 1 } else { count }
+}
+
+/// The user of the runtime's `newest` container. Only some kubelets report users, so this is `None` if the
+/// kubelet's next report could take the user away again.
+fn user(context: &Context<'_>, spec: &SpecContainer<'_>, newest: &Container) -> Option<v1::ContainerUser> {
+    let user = newest.user.as_ref()?;
+    let shows_user =
+        context.may_predict_settings() || context.entries_of(spec.name).any(|entry| entry.user.is_some());
+    if shows_user { Some(convert::user(user)) } else { None }
 }
 
 /// The wait that the kubelet reports after the exit of this container, such as `CrashLoopBackOff`.
@@ -198,59 +240,75 @@ fn wait_after_exit<'a>(
     if has_exited { entry::waiting(reported) } else { None }
 }
 
-/// The content of `lastState`: how the second newest container ended, or else the end that the last status shows.
+/// Returns the exit for `lastState`: how the container before the runtime's `newest` one has ended. `None` if
+/// there was no such container, or no source has its exit.
+///
+/// `furthest_entry` is the latest status that the kubelet has reported, or clients got, for this name.
 fn last_terminated(
     context: &Context<'_>,
     spec: &SpecContainer<'_>,
     newest: &Container,
-    last: Option<&v1::ContainerStatus>,
+    furthest_entry: Option<&v1::ContainerStatus>,
 ) -> Option<v1::ContainerStateTerminated> {
-    if let Some(second) = context.inputs.runtime.named(spec.name).nth(1)
-        && second.state == RunState::Exited
+    if let Some(second_newest) = context.inputs.runtime.named(spec.name).nth(1)
+        && second_newest.state == RunState::Exited
     {
-        return Some(messages::terminated(context, second));
+        return Some(messages::terminated(context, second_newest));
     }
 
-    // If a report of another container outranks the shown entry of this one, its exits can be those of later attempts.
-    let is_about_newest = |entry| ContainerProgress::of_container_in(entry, newest).is_some();
-    let shown = entry::find(context.inputs.previous, spec.name);
-    let known = match (last, shown) {
-        (Some(last), _) if is_about_newest(last) => last,
-        (_, Some(shown)) if is_about_newest(shown) => shown,
-        _ => last?,
-    };
-
-    let mut exit = exit_before(known, newest)?.clone();
-    if context.inputs.base.is_none() {
-        convert::set_missing_reason(&mut exit);
-    }
+    // The runtime does not have that exit, for example because it has removed the container. An earlier
+    // status can still have it.
+    let entry = entry_for_last_state(context, spec, newest, furthest_entry)?;
+    let mut exit = exit_before(entry, newest)?.clone();
+    guess_reason_unless_kubelet_reports(context, &mut exit);
     Some(exit)
 }
 
-/// The exit in an entry that belongs to an attempt before `newest`.
+/// Chooses the container status in which to look for the exit of the container before `newest`.
+///
+/// That is usually `furthest_entry`. But suppose that restart counts have begun at 0 again. That entry can
+/// then be about a later container than `newest`, and have the exit of a wrong one. So the entry that clients
+/// got last replaces it, if only that one is about `newest`.
+fn entry_for_last_state<'a>(
+    context: &Context<'a>,
+    spec: &SpecContainer<'_>,
+    newest: &Container,
+    furthest_entry: Option<&'a v1::ContainerStatus>,
+) -> Option<&'a v1::ContainerStatus> {
+    let is_about_newest = |entry| ContainerProgress::of_container_in(entry, newest).is_some();
+    let served_entry = entry::find(context.inputs.previous, spec.name);
+    let is_only_served_about_newest =
+        !furthest_entry.is_some_and(is_about_newest) && served_entry.is_some_and(is_about_newest);
+    if is_only_served_about_newest { served_entry } else { furthest_entry }
+}
+
+/// Looks in the `state` and then the `lastState` of `entry` for the exit of a container that ran before
+/// `newest`, which is the runtime's newest container with that name.
 fn exit_before<'a>(
     entry: &'a v1::ContainerStatus,
     newest: &Container,
 ) -> Option<&'a v1::ContainerStateTerminated> {
-    // The entry may be about a container that the runtime has removed. Its exit counts only if it ran before
-    // `newest`. After `crictl rm` of the newest container, it ran later.
-    let ran_earlier = |exit: &v1::ContainerStateTerminated| {
+    // If the entry is about another container, the exit in its `state` is usually the one. But that container
+    // can also have started after `newest`, if someone has removed it with `crictl rm`.
+    let is_of_earlier_container = |exit: &v1::ContainerStateTerminated| {
         !entry::is_about(entry, newest) && !is_later(exit.started_at, convert::time(newest.started_at))
     };
     let exit = match entry::terminated(entry) {
-        Some(exit) if ran_earlier(exit) => exit,
+        Some(exit) if is_of_earlier_container(exit) => exit,
         _ => entry::last_terminated(entry)?,
     };
-    // The newest container itself is in `lastState` while the kubelet waits before a restart.
+
+    // While the kubelet waits before it restarts `newest`, `lastState` has the exit of `newest` itself.
     let is_of_newest = bare_id(exit.container_id()) == newest.id.as_str();
     if is_of_newest { None } else { Some(exit) }
 }
 
 /// The state of a container that has never run. It keeps a reason such as `ContainerCreating`, because it
 /// starts within milliseconds. An error from before it existed, such as `PostStartHookError`, is not its own.
-fn not_started_state(newest: &Container, last: Option<&v1::ContainerStatus>) -> v1::ContainerState {
-    let is_own = last.is_some_and(|last| entry::is_about(last, newest) && !entry::is_reset(last));
-    match last.and_then(entry::waiting) {
+fn not_started_state(newest: &Container, furthest_entry: Option<&v1::ContainerStatus>) -> v1::ContainerState {
+    let is_own =
+        furthest_entry.is_some_and(|entry| entry::is_about(entry, newest) && !entry::is_reset(entry));
+    match furthest_entry.and_then(entry::waiting) {
         Some(waiting) if is_own || [CREATING, INITIALIZING].contains(&waiting.reason()) => {
             convert::waiting_state(waiting.reason(), waiting.message())
         }
@@ -269,10 +327,11 @@ fn lost(last: &v1::ContainerStatus) -> v1::ContainerStatus {
     v1::ContainerStatus { state: Some(state), ready: Some(false), started, ..last.clone() }
 }
 
-/// The status of a container that neither the runtime nor any status has.
+/// The status of a container that was not created yet: the runtime lacks it, and no earlier status has it.
 fn not_created(context: &Context<'_>, spec: &SpecContainer<'_>) -> v1::ContainerStatus {
     let has_init_containers = !context.facts.spec.init_containers.is_empty();
     let reason = if has_init_containers { INITIALIZING } else { CREATING };
+    let started = if spec.role == Role::Ephemeral { None } else { Some(false) };
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
         state: Some(convert::waiting_state(reason, "")),
@@ -282,7 +341,7 @@ fn not_created(context: &Context<'_>, spec: &SpecContainer<'_>) -> v1::Container
         image: convert::text(spec.image),
         image_id: convert::text(""),
         container_id: convert::text(""),
-        started: (spec.role != Role::Ephemeral).then_some(false),
+        started,
         volume_mounts: convert::volume_mounts(context, spec, &[]),
         ..Default::default()
     }

@@ -108,32 +108,35 @@ pub(super) fn user(user: &LinuxContainerUser) -> v1::ContainerUser {
     v1::ContainerUser { linux: Some(linux) }
 }
 
-/// Returns the volume mounts that were reported or shown. Without a kubelet, makes an entry for each one of the spec, which
-/// shows whether a read-only mount includes the mounts below it.
+/// Returns the `volumeMounts` of a container's status. `runtime_mounts` are its mounts in the runtime.
 pub(super) fn volume_mounts(
     context: &Context<'_>,
     container: &SpecContainer<'_>,
-    mounts: &[ContainerMount],
+    runtime_mounts: &[ContainerMount],
 ) -> Vec<v1::VolumeMountStatus> {
-    let known = context.entries_of(container.name).find(|entry| !entry.volume_mounts.is_empty());
-    if let Some(known) = known {
-        return known.volume_mounts.clone();
+    // Keep the mounts that the kubelet has reported, or else those that clients got last.
+    let entry_with_mounts = context.entries_of(container.name).find(|entry| !entry.volume_mounts.is_empty());
+    if let Some(entry) = entry_with_mounts {
+        return entry.volume_mounts.clone();
     }
+    // Only some kubelets report mounts. If a kubelet reports this pod, derived mounts could vanish again.
     if context.follows_kubelet() {
         return Vec::new();
     }
+    container.volume_mounts.iter().map(|mount| volume_mount_status(mount, runtime_mounts)).collect()
+}
 
-    let status = |mount: &v1::VolumeMount| {
-        let is_recursive =
-            mounts.iter().any(|actual| &*actual.path == mount.mount_path() && actual.is_recursive_read_only);
-        let recursive = if is_recursive { "Enabled" } else { "Disabled" };
-        v1::VolumeMountStatus {
-            name: mount.name.clone(),
-            mount_path: mount.mount_path.clone(),
-            read_only: Some(mount.read_only()),
-            recursive_read_only: mount.read_only().then(|| recursive.to_owned()),
-            volume_status: None,
-        }
-    };
-    container.volume_mounts.iter().map(status).collect()
+/// The status of one mount of the spec. For a read-only mount, it says whether the runtime has made the
+/// mounts below it read-only, too.
+fn volume_mount_status(mount: &v1::VolumeMount, runtime_mounts: &[ContainerMount]) -> v1::VolumeMountStatus {
+    let is_recursive =
+        runtime_mounts.iter().any(|it| &*it.path == mount.mount_path() && it.is_recursive_read_only);
+    let recursive = if is_recursive { "Enabled" } else { "Disabled" };
+    v1::VolumeMountStatus {
+        name: mount.name.clone(),
+        mount_path: mount.mount_path.clone(),
+        read_only: Some(mount.read_only()),
+        recursive_read_only: if mount.read_only() { text(recursive) } else { None },
+        volume_status: None,
+    }
 }

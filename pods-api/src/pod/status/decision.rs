@@ -86,8 +86,10 @@ fn as_reported(evidence: &PodEvidence<'_>) -> StatusDecision {
     StatusDecision { status, ..StatusDecision::default() }
 }
 
-/// Derives the status from the evidence. Fails if the pod or the kubelet's status cannot be decoded.
+/// Decodes the evidence, and decides the pod's status from it. Fails if the pod or the kubelet's status
+/// cannot be decoded.
 fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError> {
+    // The kubelet's report needs no edit if this server knows nothing itself, and clients have it already.
     let encoded = EncodedStatuses::of(evidence);
     let has_own_facts = evidence.runtime.is_some() || evidence.probing.is_some();
     if !has_own_facts && encoded.report == encoded.shown {
@@ -96,12 +98,13 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
 
     let reported = encoded.report.map(v1::PodStatus::decode).transpose()?;
     let previous = decode_previous(evidence, encoded.shown, reported.as_ref());
-    // Decoding the spec costs the most, and the rules need it only to compose a status.
+    // Decoding the spec costs the most, and the rules need it only if they may have to edit the report.
     let needs_spec = has_own_facts || is_report_behind(reported.as_ref(), previous.as_ref());
     let pod = if needs_spec { v1::Pod::decode(evidence.pod)? } else { v1::Pod::default() };
-    let unmarked = report_without_mark(evidence, &pod, reported.as_ref(), previous.as_ref());
 
-    // The rules get the runtime's view only if that runtime can be the kubelet's.
+    // If a kubelet is cut off, the node controller marks its pods as not ready. While this server ignores
+    // that mark, the rules start from a copy of the report without it.
+    let unmarked = report_without_mark(evidence, &pod, reported.as_ref(), previous.as_ref());
     let without_runtime = StatusInputs {
         base: unmarked.as_ref().or(reported.as_ref()),
         is_marked: unmarked.is_some(),
@@ -110,13 +113,29 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         node_addresses: evidence.node_addresses,
         ..StatusInputs::without_runtime(&pod, evidence.now)
     };
-    let with_runtime = add_runtime(evidence, &without_runtime);
+    Ok(decide_decoded(evidence, &encoded, reported.as_ref(), &without_runtime))
+}
+
+/// Derives the status to serve, and the other parts of the decision.
+///
+/// `reported` is the kubelet's decoded report. `without_runtime` has all inputs of the rules except what the
+/// container runtime knows.
+fn decide_decoded(
+    evidence: &PodEvidence<'_>,
+    encoded: &EncodedStatuses<'_>,
+    reported: Option<&v1::PodStatus>,
+    without_runtime: &StatusInputs<'_>,
+) -> StatusDecision {
+    // A node can have several runtimes. The status follows ours only if it can be the kubelet's.
+    let with_runtime = add_runtime(evidence, without_runtime);
     let inputs = match &with_runtime {
         Some(with_runtime) if is_kubelets_runtime(evidence, with_runtime) => with_runtime,
-        _ => &without_runtime,
+        _ => without_runtime,
     };
 
-    // If kubelet and runtime agree on another status, that one wins after a wait for a newer report.
+    // Kubelet and runtime can agree on a status that takes back what clients already got. The report may just
+    // be late, so the decision first only asks the caller to wait. If no newer report settles the dispute,
+    // the caller asks again with `is_dispute_over`, and the agreed status wins.
     let mut status = derive(inputs);
     let mut dispute = None;
     if let Some(agreed) = agreement::other_status(inputs, &status) {
@@ -127,20 +146,17 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         }
     }
 
-    let is_as_reported = reported.as_ref() == Some(&status);
-    let served = if is_as_reported {
-        as_reported(evidence).status
-    } else {
-        encoded.encode(&status, reported.as_ref(), inputs)
-    };
-    Ok(StatusDecision {
+    let is_as_reported = reported == Some(&status);
+    let served =
+        if is_as_reported { as_reported(evidence).status } else { encoded.encode(&status, reported, inputs) };
+    StatusDecision {
         status: served,
         needs_read: with_runtime.as_ref().is_some_and(|inputs| needs_list(inputs, &status)),
         dispute,
-        probes: evidence.probing.map(|_| probe_plan::plan(inputs, reported.as_ref(), &status)),
+        probes: evidence.probing.map(|_| probe_plan::plan(inputs, reported, &status)),
         comparison: with_runtime.as_ref().and_then(|inputs| compare_new_report(evidence, inputs)),
         error: None,
-    })
+    }
 }
 
 /// The two statuses that a decision starts from, each as an encoded PodStatus.
@@ -164,20 +180,25 @@ impl<'a> EncodedStatuses<'a> {
         Self { report, shown }
     }
 
-    /// Encodes a `status` that differs from `reported`, which is the decoded report.
+    /// Encodes a derived `status` that differs from the kubelet's report. `reported` is the decoded report.
+    ///
+    /// The result is always `Some`, because `inputs.previous` was decoded from `self.shown`.
     fn encode(
         &self,
         status: &v1::PodStatus,
         reported: Option<&v1::PodStatus>,
         inputs: &StatusInputs<'_>,
     ) -> Option<Bytes> {
+        // Without a runtime, a late report can leave the status as clients got it last. They then keep the
+        // same bytes, including the fields that decoding drops.
         let keeps_shown_bytes = !inputs.has_runtime && inputs.previous == Some(status);
         if keeps_shown_bytes {
             return self.shown.map(Bytes::copy_from_slice);
         }
 
         let encoded = status.encode_to_vec();
-        // Decoding drops the fields of a newer Kubernetes, which changes the length of the report.
+        // Decoding drops the fields of a newer Kubernetes. If the decoded report has another length than the
+        // original, it may have lost such fields, so copy them from the original.
         if let Some(report) = self.report
             && reported.is_some_and(|reported| reported.encoded_len() != report.len())
         {
@@ -220,17 +241,18 @@ fn report_without_mark(
     Some(report)
 }
 
-/// Returns `inputs` with the runtime's view of the pod, and with the evidence that counts only together with
-/// that view. `None` if the runtime has not been read.
+/// Returns a copy of `inputs` with the container runtime's view of the pod, and with the other evidence that
+/// the rules use only together with that view. `None` if the runtime has not been read.
 fn add_runtime<'a>(evidence: &PodEvidence<'a>, inputs: &StatusInputs<'a>) -> Option<StatusInputs<'a>> {
     let (runtime, facts) = evidence.runtime?;
     let now = evidence.now;
     let uptime = facts.booted.map(|booted| now.instant.duration_since(booted));
+    let is_report_newer_than_list = evidence.base.is_some_and(|report| report.received > runtime.listed_at());
     Some(StatusInputs {
         runtime,
         runtime_name: &facts.name,
         has_runtime: true,
-        is_base_newer: evidence.base.is_some_and(|base| base.received > runtime.listed_at()),
+        is_base_newer: is_report_newer_than_list,
         booted_at: uptime.map(|uptime| now.unix_seconds - uptime.as_secs().cast_signed()),
         expects_report: evidence.expects_report,
         is_running_reported: evidence.is_running_reported,
@@ -256,23 +278,35 @@ fn is_of_removed_manifest(
         && base.is_some_and(|base| begins_again(base, saved))
 }
 
-/// Whether the runtime counts where it lacks a container that the kubelet has reported.
+/// Whether the runtime in `inputs` can be the one that the kubelet uses.
 ///
-/// A node can have several runtimes, and the server may have reached the wrong one. But the right one can also be
-/// empty, because it has dropped the containers of the last boot.
+/// A node can have several runtimes, and the server may have reached the wrong one. That one lacks all
+/// containers that the kubelet reports, so the rules would show them as ended.
 fn is_kubelets_runtime(evidence: &PodEvidence<'_>, inputs: &StatusInputs<'_>) -> bool {
+    // A runtime that has had one of the node's pods is the right one.
     if evidence.is_runtime_confirmed {
         return true;
     }
 
+    // If the kubelet has reported no container of this pod, the runtime cannot contradict it.
+    let reported_entries = inputs.base.into_iter().flat_map(entry::all);
+    let mut reported_ids =
+        reported_entries.map(v1::ContainerStatus::container_id).filter(|id| !id.is_empty()).peekable();
+    if reported_ids.peek().is_none() {
+        return true;
+    }
+
+    // The right runtime can be empty, too. It must then at least have the name that begins each reported ID,
+    // as in `containerd://`.
+    let has_runtimes_scheme =
+        |id: &str| id.split_once("://").is_some_and(|(scheme, _)| scheme == inputs.runtime_name);
+    may_have_dropped_containers(evidence, inputs) && reported_ids.all(has_runtimes_scheme)
+}
+
+/// Whether an empty runtime may have dropped the pod's containers, as runtimes can in a reboot. The signs are
+/// that it had the node's pods when they were saved, or that a container of this pod ran before the boot.
+fn may_have_dropped_containers(evidence: &PodEvidence<'_>, inputs: &StatusInputs<'_>) -> bool {
     let had_pods = evidence.runtime.is_some_and(|(_, facts)| facts.had_pods);
     let mut known_entries = [inputs.base, inputs.previous].into_iter().flatten().flat_map(entry::all);
-    let may_have_dropped_containers =
-        had_pods || known_entries.any(|entry| reboot::ran_in_earlier_boot(inputs, entry));
-
-    // Each container that the kubelet has reported must be one that this runtime may have dropped.
-    let has_its_scheme =
-        |id: &str| id.split_once("://").is_some_and(|(scheme, _)| scheme == inputs.runtime_name);
-    let reported_ids = inputs.base.into_iter().flat_map(entry::all).map(v1::ContainerStatus::container_id);
-    reported_ids.filter(|id| !id.is_empty()).all(|id| may_have_dropped_containers && has_its_scheme(id))
+    had_pods || known_entries.any(|entry| reboot::ran_in_earlier_boot(inputs, entry))
 }

@@ -8,39 +8,42 @@ use super::{Context, StatusInputs, conditions, containers, entry, v1};
 /// The name of a field in metrics, and whether it differs.
 pub(crate) type ComparedField = (&'static str, bool);
 
-/// Compares the kubelet's status with the one derived from the runtime. A field of containers differs if it does in any
-/// of them.
+/// Compares the kubelet's report with the status that the rules derive from the runtime. Returns the name of
+/// each compared field, and whether it differs. A field of containers differs if it does in any of them.
 ///
-/// Returns `None` if the two cannot be compared: there is no `base`, or either `base` or the runtime's view has a newer
-/// state of a container.
+/// Returns `None` if the two cannot be compared: there is no report, or either the report or the runtime has
+/// a newer state of a container.
 pub(super) fn divergence(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
-    let base = inputs.base?;
+    let report = inputs.base?;
     let facts = PodFacts::new(inputs.pod);
-    if !shows_same_containers(base, inputs, &facts) {
+    if !shows_same_containers(report, inputs, &facts) {
         return None;
     }
     let derived = derive_from_runtime(inputs, &facts);
 
-    // Each derived entry with the kubelet's entry of the same name.
-    let both: Vec<_> = entry::all(&derived)
-        .filter_map(|entry| Some((entry, entry::find(Some(base), entry.name())?)))
+    // Pair each derived container status with the reported one of the same name.
+    let pairs: Vec<_> = entry::all(&derived)
+        .filter_map(|entry| Some((entry, entry::find(Some(report), entry.name())?)))
         .collect();
-    let is_missing = both.len() < facts.containers.len();
+    let lacks_container = pairs.len() < facts.containers.len();
     let any_differs = |differs: fn(&v1::ContainerStatus, &v1::ContainerStatus) -> bool| {
-        both.iter().any(|(derived, base)| differs(derived, base))
+        pairs.iter().any(|(derived, reported)| differs(derived, reported))
     };
-    // Compares the runtime's count, because the derived one is never below the kubelet's.
-    let restart_count_differs = both.iter().any(|(_, base)| {
-        let newest = inputs.runtime.named(base.name()).next();
-        newest.is_some_and(|newest| newest.restart_count != base.restart_count())
+    // A derived restart count is never below the reported one, and would hide a difference. So compare the
+    // runtime's own count.
+    let restart_count_differs = pairs.iter().any(|(_, reported)| {
+        let newest = inputs.runtime.named(reported.name()).next();
+        newest.is_some_and(|newest| newest.restart_count != reported.restart_count())
     });
+    // The derived status copies a reported QoS class, so compare the class that follows from the spec.
+    let qos_class_differs = !report.qos_class().is_empty() && super::qos::class(&facts) != report.qos_class();
 
     Some([
-        ("phase", derived.phase() != base.phase()),
-        ("podIPs", derived.pod_i_ps != base.pod_i_ps),
-        ("qosClass", super::qos::class(&facts) != base.qos_class() && !base.qos_class().is_empty()),
-        ("conditions", conditions(&derived) != conditions(base)),
-        ("state", is_missing || any_differs(|a, b| state(a.state.as_ref()) != state(b.state.as_ref()))),
+        ("phase", derived.phase() != report.phase()),
+        ("podIPs", derived.pod_i_ps != report.pod_i_ps),
+        ("qosClass", qos_class_differs),
+        ("conditions", conditions(&derived) != conditions(report)),
+        ("state", lacks_container || any_differs(|a, b| state(a.state.as_ref()) != state(b.state.as_ref()))),
         ("lastState", any_differs(|a, b| state(a.last_state.as_ref()) != state(b.last_state.as_ref()))),
         ("ready", any_differs(|a, b| a.ready() != b.ready())),
         ("started", any_differs(|a, b| a.started() != b.started())),
@@ -66,21 +69,26 @@ fn derive_from_runtime(inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) -> v1::P
     context.compose(containers)
 }
 
-/// Whether `base` and the runtime have the same newest container for each name, in the same state.
-fn shows_same_containers(base: &v1::PodStatus, inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) -> bool {
+/// Whether the kubelet's `report` and the runtime have the same newest container for each name of the spec,
+/// and agree on whether it waits, runs or has exited. `false` if the runtime does not have the pod.
+fn shows_same_containers(report: &v1::PodStatus, inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) -> bool {
     if inputs.runtime.is_absent() {
         return false;
     }
     facts.containers.iter().all(|container| {
         let newest = inputs.runtime.named(container.name).next();
-        let reported = entry::find(Some(base), container.name);
+        let reported = entry::find(Some(report), container.name);
         match (newest, reported) {
+            // An event has reported an exit that the runtime does not show yet.
+            (Some(newest), Some(_)) if newest.unconfirmed_exit.is_some() => false,
             (Some(newest), Some(reported)) => {
-                let in_report = ContainerProgress::of_container_in(reported, newest);
                 let in_runtime = ContainerProgress::of_container(newest);
-                newest.unconfirmed_exit.is_none() && in_report == Some(in_runtime)
+                // This is `None` if the report is about another container.
+                let in_report = ContainerProgress::of_container_in(reported, newest);
+                in_report == Some(in_runtime)
             }
             (Some(_), None) => false,
+            // Both agree if the kubelet has not created the container yet.
             (None, Some(reported)) => reported.container_id().is_empty(),
             (None, None) => true,
         }

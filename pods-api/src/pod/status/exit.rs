@@ -13,17 +13,22 @@ pub(super) const LOST: &str = "The container could not be located when the pod w
 pub(super) const INIT_REMOVED: &str = "Unable to get init container status from container runtime and pod has been \
                                        initialized, treat it as exited normally";
 
-/// Returns an exit that only an event has reported. Without a code, it looks like one that the kubelet has missed.
+/// Returns the terminated state for an `exit` that an event has reported, and that the runtime's status of
+/// `container` does not show yet.
 pub(super) fn unconfirmed(
     container: &Container,
     exit: Exit,
     runtime_name: &str,
 ) -> v1::ContainerStateTerminated {
     let (code, reason, message) = match exit.code {
+        // The runtime can have this reason before it shows the exit.
         Some(code) if &*container.reason == convert::OOM_KILLED => (code, convert::OOM_KILLED, ""),
-        // Only the runtime decides whether the reason is `OOMKilled`.
+        // The container may have run out of memory. Only the runtime decides whether the reason is
+        // `OOMKilled`, so the reason stays empty until then.
         Some(code) if code == SIGKILL_EXIT_CODE || container.had_oom_kill => (code, "", ""),
+        // The reason follows from the code: `Completed` or `Error`.
         Some(code) => (code, convert::reason("", code), ""),
+        // Without a code, use the kubelet's placeholders for a container whose exit it has missed.
         None => (convert::UNKNOWN_EXIT_CODE, convert::UNKNOWN, UNKNOWN_EXIT_MESSAGE),
     };
     v1::ContainerStateTerminated {
