@@ -38,7 +38,8 @@ impl RuntimeUse {
     }
 }
 
-/// Connects to the runtime that is most in use. Of several equal ones, this is the first.
+/// Connects to the runtime that most likely runs the node's pods. One with running pods is preferred to one
+/// with only stopped pods, and that to one without pods. Among equal ones, the first in `sockets` wins.
 pub(super) async fn connect(sockets: &[PathBuf], timeout: Duration) -> Result<CriClient, CriError> {
     let mut best: Option<(RuntimeUse, CriClient)> = None;
     let mut errors = Vec::new();
@@ -71,12 +72,15 @@ pub(super) async fn connect(sockets: &[PathBuf], timeout: Duration) -> Result<Cr
     }
 }
 
-/// Waits until another runtime is more in use than the chosen one has ever been, and returns its socket. Never returns
-/// once the chosen one has had running pods.
+/// Waits until another runtime is more likely to be the kubelet's than the one that the reconciler has
+/// chosen, and returns its socket. Running pods count more than stopped pods, and those more than none.
+///
+/// Never returns if there is only one socket, or once the chosen runtime has had running pods.
 pub(super) async fn wait_for_better(config: &RuntimeConfig, status: &RuntimeStatus) -> PathBuf {
+    // The most that the chosen runtime has ever shown. It can grow while this function waits.
     let chosen_use = || *status.usage();
     let is_choice_certain = || chosen_use() == RuntimeUse::Running;
-    // False for all sockets until the reconciler has chosen one.
+    // Whether the reconciler has chosen a socket, and it is another one than this.
     let is_alternative = |socket: &PathBuf| {
         status.update(|report| report.socket.as_ref().is_some_and(|chosen| chosen != socket))
     };

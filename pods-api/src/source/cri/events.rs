@@ -133,6 +133,7 @@ async fn forward<T>(
 ) -> Result<(), Status> {
     let requested_at = Instant::now();
     let mut subscription = std::pin::pin!(subscription);
+    // Wait a short time for a refusal. If none comes, the stream counts as open, even without a response.
     let early_response = match tokio::time::timeout(REFUSAL_WINDOW, &mut subscription).await {
         Ok(response) => Some(response?),
         // The runtime has not refused, and may answer only with its first event.
@@ -156,6 +157,7 @@ async fn forward<T>(
         }
     }
 
+    // CRI-O refuses a subscription by ending the stream at once, without an event.
     let is_refused = is_empty && requested_at.elapsed() < REFUSAL_WINDOW;
     if is_refused {
         return Err(Status::unimplemented("the runtime ended the stream at once"));

@@ -41,6 +41,7 @@ impl RuntimeHints {
 
 /// Requests the reads that the store needs, and adds its findings to the report.
 impl DecisionSink for RuntimeHints {
+    /// Handles what the store has found while it computed the status of `pod`, which is an encoded Pod.
     fn receive(&self, pod: &[u8], decision: &StatusDecision) {
         let uid = text_of(values_of(pod, POD_METADATA).last().unwrap_or_default(), META_UID);
         match &decision.error {
@@ -48,11 +49,14 @@ impl DecisionSink for RuntimeHints {
             None => self.status.undecodable_pods.resolve(uid),
         }
 
+        // The kubelet may know a container that the last read from the runtime lacks, so request another
+        // read.
         if decision.needs_read {
             self.send(RuntimeHint::UnknownContainer(uid.into()));
         }
 
-        // The store has compared the kubelet's status with the derived one. Count the fields that differ.
+        // The store has compared a new status of the kubelet with the one that it derives from the runtime.
+        // Count the fields that differ.
         if let Some(fields) = decision.comparison {
             self.status.update(|report| {
                 report.counts.comparisons += 1;

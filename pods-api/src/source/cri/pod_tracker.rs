@@ -75,10 +75,11 @@ impl PodTracker {
         Self { asks_for_first_processes, ..Self::default() }
     }
 
-    /// Applies the result of a read, and schedules the further reads that it calls for.
+    /// Applies the result of reading one pod from the runtime, and schedules further reads if it needs any.
+    /// `listed` has the IDs of the pod's containers and sandboxes, and `pod` has their statuses.
     ///
-    /// Returns the pod if it has changed, or if the store has asked for it. Ignores the result if the known
-    /// state of the pod was requested later.
+    /// Returns the pod for the store if it has changed, or if the store has asked for it. Ignores the result
+    /// if the tracker already has a state of the pod that was requested later.
     pub(super) fn apply_read(
         &mut self,
         uid: &PodUid,
@@ -86,8 +87,9 @@ impl PodTracker {
         now: Instant,
     ) -> Option<ChangedPod> {
         self.queue.finish(uid);
-        let is_initial = matches!(self.initial_reads, InitialReads::Pending(_));
+        let is_starting_up = matches!(self.initial_reads, InitialReads::Pending(_));
         self.finish_initial_read(uid);
+        // Events and the kernel may have reported exits that the runtime's statuses do not show yet.
         self.add_facts(&mut pod);
 
         let tracked = self.pods.entry(uid.clone()).or_default();
@@ -97,23 +99,29 @@ impl PodTracker {
             return None;
         }
 
-        // Read the pod again if its IDs are in doubt, a container has failed, or a part is still unsettled.
+        // If an ID was added or removed during the read, only another list of the pod shows which IDs are
+        // right.
         let ids_differ = tracked.apply_list(uid, &listed, pod.listed_at(), &mut self.owners);
         if ids_differ && tracked.plan.needs_list {
             tracked.enqueue(uid, ChangedPart::Anything, &mut self.queue);
         }
-        // Exits before the initial read are old, and their reasons no longer change.
-        let has_only_old_exits = is_initial && tracked.pod.is_none();
+
+        // The runtime may add the reason OOMKilled some time after a container has failed, so read the pod
+        // again later. The first read at startup finds only old exits, whose reasons no longer change.
+        let has_only_old_exits = is_starting_up && tracked.pod.is_none();
         if !has_only_old_exits && has_new_failure(tracked.pod.as_ref(), &pod) {
             self.timers.extend(late_reason_reads(uid, now));
         }
+
+        // Also read it again while a container has not started or has an unknown state, or the pod IP is
+        // missing.
         if let Some((at, changed)) = tracked.schedule_unsettled_retry(&pod, self.has_events, now) {
             self.timers.insert((at, uid.clone(), changed));
         }
 
         let has_changed = tracked.pod.as_ref().is_none_or(|old| !old.has_same_state(&pod));
-        let is_reported = has_changed || tracked.needs_report;
-        let report = if is_reported { Some((uid.clone(), Some(pod.clone()))) } else { None };
+        let must_report = has_changed || tracked.needs_report;
+        let report = if must_report { Some((uid.clone(), Some(pod.clone()))) } else { None };
         tracked.needs_report = false;
         tracked.pod = Some(pod);
 
@@ -122,9 +130,10 @@ impl PodTracker {
         report
     }
 
-    /// Keeps the pod as it was after a failed read, and schedules a retry.
+    /// Records that a read of a pod has failed, and schedules a retry.
     ///
-    /// If the pod's state is unknown, the first failure in a row returns the pod without a state.
+    /// A pod with a known state keeps that state, and the result is `None`. If the state is unknown, the
+    /// first failure in a row returns `Some((uid, None))`, which tells the store that the pod cannot be read.
     pub(super) fn fail_read(&mut self, uid: &PodUid, now: Instant) -> Option<ChangedPod> {
         self.queue.fail(uid);
         self.finish_initial_read(uid);
@@ -134,11 +143,14 @@ impl PodTracker {
         let retry_delay = tracked.record_failure();
         self.timers.insert((now + retry_delay, uid.clone(), ChangedPart::Anything));
 
-        // The pod was missing in an earlier list. After the failure, its state counts as unknown.
+        // If the pod was last seen without sandboxes and containers, that state is not kept. It counts as
+        // unknown.
         if tracked.pod.as_ref().is_some_and(RuntimePod::is_absent) {
             tracked.pod = None;
         }
-        if tracked.pod.is_some() || !is_first_failure {
+
+        let has_known_state = tracked.pod.is_some();
+        if has_known_state || !is_first_failure {
             return None;
         }
         Some((uid.clone(), None))
@@ -168,8 +180,10 @@ impl PodTracker {
         }
     }
 
-    /// Applies the result of a lookup, and reads the pod. `None` means that the container belongs to no pod, or has
-    /// been removed.
+    /// Applies the result of a lookup, which asks the runtime for the pod of an unknown container or sandbox.
+    /// Records the IDs that were found, and enqueues a read of their pod.
+    ///
+    /// `found` is `None` if the ID belongs to no pod, or if the runtime has removed it.
     pub(super) fn apply_lookup(&mut self, lookup: &Lookup, found: Option<(PodUid, ListedPod)>, now: Instant) {
         self.lookups.finish(lookup);
         let Some((uid, listed)) = found else { return };
@@ -183,10 +197,12 @@ impl PodTracker {
         let plan = &mut self.pods.entry(uid.clone()).or_default().plan;
         plan.add(listed, self.last_list, now);
 
-        // If the start of this container or sandbox was missed, the starts of others may have been, too.
-        let was_start_missed =
-            *scope == LookupScope::All && self.expected.get(id) != Some(ExpectedChange::Started);
-        if was_start_missed {
+        // A lookup has the scope `All` after the start or the end of a container or sandbox. If the tracker
+        // is not waiting for the start, it has missed that. Then it may have missed the starts of other
+        // containers, too, so the read must list the pod's IDs first.
+        let follows_start_or_end = *scope == LookupScope::All;
+        let is_start_expected = self.expected.get(id) == Some(ExpectedChange::Started);
+        if follows_start_or_end && !is_start_expected {
             plan.needs_list = true;
         }
         self.request_read(&uid, changed);
@@ -233,7 +249,8 @@ impl PodTracker {
         self.is_list_requested = true;
     }
 
-    /// Enqueues the reads that have become due.
+    /// Enqueues the reads of pods that have become due: those with a timer, and those that look for a change
+    /// which an event has announced and the runtime's statuses have not shown yet.
     pub(super) fn advance(&mut self, now: Instant) {
         while let Some((at, uid, changed)) = self.timers.pop_first() {
             if at > now {
@@ -245,7 +262,8 @@ impl PodTracker {
         }
 
         for (id, change) in self.expected.take_due(now) {
-            // The runtime lists a sandbox only after its start.
+            // The runtime lists a sandbox only after its start. So after a creation, only a container can be
+            // found.
             let scope =
                 if change == ExpectedChange::Created { LookupScope::Containers } else { LookupScope::All };
             self.read_pod_of(&id, scope);

@@ -130,7 +130,8 @@ impl<S: FnMut(Update)> Reconciler<S> {
     fn report_connected(&mut self, client: &CriClient) {
         let is_other_runtime = self.status.report().socket.is_some_and(|last| last != client.socket);
         if is_other_runtime {
-            // The store must get the pods of another runtime at once. Those that are not read yet would count as absent.
+            // Start as after the first connection, so that the store gets all pods of this runtime in one
+            // update. If it got them one by one, those that are not read yet would count as absent.
             self.pods = PodTracker::new(self.config.exit_watcher.is_some());
             self.has_sent_all = false;
         }
@@ -244,13 +245,16 @@ impl<S: FnMut(Update)> Reconciler<S> {
         }
     }
 
-    /// Starts the subscriptions, lists, reads and lookups that are due.
+    /// Starts the calls to the runtime that are due: the subscription to events, the list of all pods, reads
+    /// of single pods, lookups of the pods of unknown containers, and requests for the first processes of
+    /// containers.
     fn start_due_work(&mut self, session: &mut RuntimeSession, now: Instant) {
         self.pods.has_events = session.events() != EventSource::None;
         self.pods.advance(now);
         session.subscribe_if_due(now);
 
-        // A full list finds what the dropped hints were about.
+        // Other threads send hints about changed containers, and drop them if the queue is full. A full list
+        // finds those changes.
         let dropped_hints = self.status.update(|report| report.counts.hints_dropped);
         let has_new_drops = dropped_hints != self.dropped_hints;
         self.dropped_hints = dropped_hints;
@@ -353,7 +357,8 @@ impl<S: FnMut(Update)> Reconciler<S> {
     fn apply_list(&mut self, session: &mut RuntimeSession, list: &Listing, now: Instant) {
         session.record_list();
         if !list.pods.is_empty() {
-            // This runtime has pods, so an empty one must not take its place while it is away.
+            // This runtime has pods, so reconnect only to its socket. Otherwise, another runtime without pods
+            // could take its place while it is down.
             self.config.sockets = vec![session.client.socket.clone()];
         }
 

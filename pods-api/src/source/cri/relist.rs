@@ -31,8 +31,12 @@ impl Relist {
         Self { max_pause, last_relist: now, news: None, news_at: now, awaits_start: None, is_pausing: false }
     }
 
-    /// Returns whether the relist that is due now can be skipped. `hints` counts all hints so far, also dropped ones.
-    /// `is_watched` says whether the kernel watches all running containers, and is asked once for each pause.
+    /// Returns whether the periodic list of the runtime that is due now can be skipped, because the node is
+    /// quiet and the kernel would report any change. If not, assumes that the caller lists now.
+    ///
+    /// `served` has the pods that clients see. `hints` is the number of all hints so far, such as the
+    /// kernel's reports of new cgroups, including dropped ones. `is_watched` says whether the kernel watches
+    /// all running containers. It is asked only before the first of a series of skipped lists.
     pub(super) fn can_skip(
         &mut self,
         served: &Snapshot,
@@ -40,6 +44,7 @@ impl Relist {
         is_watched: impl FnOnce() -> bool,
         now: Instant,
     ) -> bool {
+        // If a pod has changed or a hint has arrived since the last call, the quiet time begins again.
         let news = Some((served.revision(), hints));
         if news != self.news {
             self.news = news;
@@ -54,21 +59,29 @@ impl Relist {
         self.is_pausing
     }
 
-    /// Whether a pause of the relists may begin or continue. The cheap checks come first.
+    /// Whether the periodic lists of the runtime may pause, or continue to pause. `is_watched` says whether
+    /// the kernel watches all running containers. The cheap checks come first.
     fn may_pause(&mut self, served: &Snapshot, is_watched: impl FnOnce() -> bool, now: Instant) -> bool {
+        // After a pod has changed or a hint has arrived, the runtime needs some time to show the change.
         let has_recent_news = now < self.news_at + QUIET_TIME;
         if has_recent_news {
             return false;
         }
+
+        // Only a list finds removed containers, and changes whose events the kernel has silently lost.
         let is_pause_too_long = now >= self.last_relist + self.max_pause;
         if is_pause_too_long {
             return false;
         }
+
+        // A container can fail to start before it has a cgroup, and the kernel cannot report that. The result
+        // of this search is cached until the next change or hint.
         let find_pending_start = || served.iter().any(|pod| awaits_start(pod.pod_bytes()));
         let has_pending_start = *self.awaits_start.get_or_insert_with(find_pending_start);
         if has_pending_start {
             return false;
         }
+
         // The kernel is asked only when a pause begins.
         self.is_pausing || is_watched()
     }

@@ -44,6 +44,7 @@ pub(super) fn pod_uid(labels: &BTreeMap<String, String>) -> Option<PodUid> {
     labels.get(UID_LABEL).filter(|uid| !uid.is_empty()).map(|uid| uid.as_str().into())
 }
 
+/// Converts the status of a sandbox. A sandbox in the node's network gets no IP addresses of its own.
 pub(super) fn sandbox(mut status: cri::PodSandboxStatus) -> Sandbox {
     let kubelet_identity = kubelet_identity(&mut status);
     let network = status.linux.and_then(sandbox_network);

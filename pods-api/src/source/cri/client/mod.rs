@@ -226,10 +226,13 @@ impl CriClient {
         call(&self.channel, self.timeout, "ListContainers", request).await
     }
 
-    /// Reads the status of a pod's sandboxes and containers. Without `known`, this lists the pod first.
+    /// Reads the statuses of a pod's sandboxes and containers. Returns their IDs, and the pod.
     ///
-    /// Skips sandboxes and containers that have been removed since. Any other error fails the whole read, so that a pod
-    /// never gets a status from which containers are missing.
+    /// `known` has the IDs, and the statuses from an earlier read that need not be read again. Without it,
+    /// this lists the IDs first.
+    ///
+    /// Skips sandboxes and containers that have been removed since. Any other error fails the whole read, so
+    /// that a pod never gets a status from which containers are missing.
     pub(super) async fn read(
         &self,
         uid: &PodUid,
@@ -244,8 +247,9 @@ impl CriClient {
         let mut unread = known.unread();
         let containers = self.read_containers(&unread).await?;
 
-        // Sandboxes are read last. So a sandbox that the result shows as ready was still ready after each
-        // exit in the result.
+        // If one of these containers has exited, the known statuses of the sandboxes are read again, too: the
+        // container may have been stopped because its sandbox has died. Sandboxes are read last, so one that
+        // the result shows as ready was still ready after each exit in the result.
         let outdated = known.take_outdated_sandboxes(&containers);
         unread.sandboxes.extend(outdated.sandboxes);
         let sandboxes = self.read_sandboxes(&unread).await?;

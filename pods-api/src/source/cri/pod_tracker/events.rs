@@ -61,11 +61,14 @@ impl PodTracker {
         }
     }
 
-    /// Records the exit that the runtime reports for a container, and schedules the reads that confirm it.
-    /// Returns the pod if the exit changes it.
+    /// Records the exit of a container that an event of the runtime reports. The runtime's statuses lag
+    /// behind its events, so this also schedules reads of the pod until they show the exit.
+    ///
+    /// Returns the pod with this exit for the store. Returns `None` if the pod is unknown or has not changed.
     fn apply_exit(&mut self, id: ContainerId, exit: Exit, now: Instant) -> Option<ChangedPod> {
         if let Some(facts) = self.facts_of(&id, now) {
-            // An exit that is known with the same code keeps its time.
+            // If an exit with the same code has been reported before, for example by the kernel, keep its
+            // time.
             let is_known = facts.exit.is_some_and(|known| known.code == exit.code);
             if !is_known {
                 facts.exit = Some(exit);
@@ -122,8 +125,11 @@ impl PodTracker {
         }
     }
 
-    /// Follows up on the end of a container or sandbox that the kernel has reported: reads its pod until the
-    /// runtime shows the end. Returns the pod if the known facts change it.
+    /// Handles the kernel's report that a container or sandbox has ended: schedules reads of its pod until
+    /// the runtime shows the end, too. `events` is the runtime's event stream, or `None` while there is no
+    /// connection to the runtime.
+    ///
+    /// Returns the pod for the store if the exits that have been recorded so far change it.
     fn expect_end(
         &mut self,
         id: ContainerId,
@@ -136,10 +142,11 @@ impl PodTracker {
             return None;
         };
         match events {
-            // The runtime is away, so the kernel's report is all there is.
+            // There is no connection, so nothing can be read. An empty cgroup then counts as an exit.
             None => return self.show_ends(&uid),
             // The read can wait: containerd sends an event when its status is about to show the end.
             Some(EventSource::Containerd) => self.expect(id, ExpectedChange::Ended, EXIT_LAG, now),
+            // With the event stream of CRI, or with a connection that has no stream, read the pod at once.
             Some(EventSource::Cri | EventSource::None) => self.read_until(id, ExpectedChange::Ended, now),
         }
         self.show_facts(&uid)

@@ -66,10 +66,10 @@ pub(super) struct ExpectedChanges {
 }
 
 impl ExpectedChanges {
-    /// Expects a change, and schedules the next read after `delay`. Returns false if there are too many expected
-    /// changes.
+    /// Records that an event has announced a change of a container or sandbox, and schedules a read of its
+    /// pod after `delay`. Each ID has one expected change, so the new one usually replaces the old one.
     ///
-    /// A late event does not replace a later change. If the end is expected twice, the earlier read stays scheduled.
+    /// Returns `false`, and records nothing, if the ID is new and too many changes are expected.
     pub(super) fn insert(
         &mut self,
         id: ContainerId,
@@ -82,10 +82,14 @@ impl ExpectedChanges {
         match self.by_id.entry(id) {
             Entry::Occupied(mut entry) => {
                 let old = entry.get_mut();
+                // Changes are ordered as they happen. For example, a start that is reported after the end is
+                // late.
                 let is_late_event = change < old.change;
+                // If the end is reported twice, the second report must not postpone the read.
                 let is_repeated_end = change == ExpectedChange::Ended && old.change == ExpectedChange::Ended;
-                let is_old_read_sooner = old.next_read <= new.next_read;
-                if is_late_event || (is_repeated_end && is_old_read_sooner) {
+                let would_postpone_read = is_repeated_end && old.next_read <= new.next_read;
+                if is_late_event || would_postpone_read {
+                    // The old change and its read stay, and only expire later.
                     old.expires_at = new.expires_at;
                 } else {
                     *old = new;
@@ -99,8 +103,10 @@ impl ExpectedChanges {
         true
     }
 
-    /// Returns the containers and sandboxes whose pods are due for a read. Schedules the next read of each
-    /// after twice the delay, or drops the change if this read is its last.
+    /// Returns the expected changes for which a read of the pod is due now, each with the ID of its container
+    /// or sandbox.
+    ///
+    /// Such a change stays expected, with twice the delay before its next read, unless this read is its last.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<(ContainerId, ExpectedChange)> {
         let mut due = Vec::new();
         self.by_id.retain(|id, expected| {

@@ -109,7 +109,8 @@ impl PodTracker {
         Some((uid.clone(), Some(pod)))
     }
 
-    /// Copies the known exits and OOM kills into the containers of `pod` that do not show an exit yet.
+    /// Adds the exits and OOM kills that events or the kernel have reported to a pod that was read from the
+    /// runtime, whose statuses lag behind. Skips the containers that the runtime itself shows as exited.
     pub(super) fn add_facts(&mut self, pod: &mut RuntimePod) {
         let requested_at = pod.requested_at();
         for container in pod.containers_mut() {
@@ -118,8 +119,9 @@ impl PodTracker {
             }
             let Some(facts) = self.facts.get_mut(&container.id) else { continue };
 
-            // If the runtime shows no exit long after the cgroup became empty, the process has moved to
-            // another cgroup.
+            // An empty cgroup usually means that the container has ended. If the runtime still shows no exit
+            // long afterwards, the process has only moved to another cgroup, so forget that the cgroup became
+            // empty.
             let has_moved = facts.emptied.is_some_and(|(at, _)| requested_at >= at + MAX_STATUS_LAG);
             if has_moved {
                 facts.emptied = None;

@@ -56,7 +56,10 @@ impl PodTracker {
         self.first_requests.finish(id);
     }
 
-    /// Records the exit code that the kernel reports for a container, if its first process is watched.
+    /// Records the exit code that the kernel reports for the first process of a container, which is the
+    /// container's exit code. Ignores the report unless the tracker is waiting for the exit of that process.
+    ///
+    /// `now` is for the tracker's deadlines, and `time` is the time of the exit for the pod's status.
     pub(super) fn record_kernel_exit(&mut self, id: &ContainerId, code: i32, now: Instant, time: SystemTime) {
         let Some(facts) = self.facts.get_mut(id) else { return };
         if facts.first != FirstState::Watched {
@@ -64,18 +67,23 @@ impl PodTracker {
         }
         facts.first = FirstState::Exited { code, at: now };
 
-        // The runtime can be faster, and then its code stays.
+        // If an event of the runtime has already reported an exit code, that code stays.
         let has_code = facts.exit.is_some_and(|exit| exit.code.is_some());
         if !has_code {
             facts.exit = Some(Exit { code: Some(code), at: UnixNanos::from_system(time) });
         }
 
+        // The last read of the pod may already confirm or contradict this exit.
         if let Some(uid) = self.owners.get(id).cloned() {
             self.settle_first_processes(&uid);
         }
     }
 
-    /// Compares the kernel's exits with the last read of their pod, and asks for the first processes of new containers.
+    /// Follows up on the first process of each container of a pod, with the last read of that pod.
+    ///
+    /// The kernel can report the exit of a container once the runtime has named its first process. So this
+    /// asks the runtime for the processes that are still unknown. For each exit that the kernel has reported,
+    /// it counts once whether the runtime agrees.
     pub(super) fn settle_first_processes(&mut self, uid: &PodUid) {
         if !self.asks_for_first_processes {
             return;
@@ -89,29 +97,28 @@ impl PodTracker {
                 self.first_requests.push(container.id.clone());
             }
 
-            if let Some(facts) = facts
-                && let FirstState::Exited { code, at } = first
-            {
-                match container.state {
-                    RunState::Exited if code == container.exit_code => self.kernel_exits.confirmed += 1,
-                    RunState::Exited => {
-                        tracing::warn!(
-                            container = %container.id,
-                            kernel = code,
-                            runtime = container.exit_code,
-                            "the container runtime reports another exit code than the kernel; showing the runtime's"
-                        );
-                        self.kernel_exits.other_code += 1;
-                    }
-                    RunState::Running if pod.requested_at() >= at + MAX_STATUS_LAG => {
-                        self.kernel_exits.still_running += 1;
-                    }
-                    // A later read may still show the exit.
-                    _ => continue,
+            // The rest concerns only exits that the kernel has reported, and that have not been counted yet.
+            let Some(facts) = facts else { continue };
+            let FirstState::Exited { code: kernel_code, at: reported_at } = first else { continue };
+            match container.state {
+                RunState::Exited if kernel_code == container.exit_code => self.kernel_exits.confirmed += 1,
+                RunState::Exited => {
+                    tracing::warn!(
+                        container = %container.id,
+                        kernel = kernel_code,
+                        runtime = container.exit_code,
+                        "the container runtime reports another exit code than the kernel; showing the runtime's"
+                    );
+                    self.kernel_exits.other_code += 1;
                 }
-                // Each exit is counted once.
-                facts.first = FirstState::Done;
+                // The runtime has had enough time to show the exit, and does not.
+                RunState::Running if pod.requested_at() >= reported_at + MAX_STATUS_LAG => {
+                    self.kernel_exits.still_running += 1;
+                }
+                // A later read may still show the exit.
+                _ => continue,
             }
+            facts.first = FirstState::Done;
         }
     }
 

@@ -38,7 +38,11 @@ impl PodTracker {
         removed
     }
 
-    /// Enqueues reads of the pods that are new or have changed, and of some that are due for a refresh.
+    /// Enqueues a read of each pod of a full list that has changed or has never been read. The first list of
+    /// a new connection causes a read of every pod.
+    ///
+    /// A list does not show changes of images and limits. So this also enqueues a few unchanged pods that
+    /// have not been read for half of the interval `refresh`.
     fn enqueue_listed_pods(&mut self, list: &Listing, refresh: Duration) {
         let reads_all = std::mem::take(&mut self.is_starting_over);
         let mut due_for_refresh = Vec::new();
@@ -63,8 +67,8 @@ impl PodTracker {
         }
     }
 
-    /// Removes the pods that the list lacks, unless their IDs are newer than the list. Returns those whose
-    /// absence the store has to learn.
+    /// Calls [`Self::apply_absence`] for each pod that the list lacks, unless the IDs of the pod are newer
+    /// than the list. Returns the pods whose absence the store has to learn.
     fn remove_missing_pods(&mut self, list: &Listing) -> Vec<ChangedPod> {
         let missing_pods = self.pods.iter().filter(|(uid, tracked)| {
             !list.pods.contains_key(*uid) && !tracked.plan.is_newer_than(list.requested_at)
@@ -73,32 +77,43 @@ impl PodTracker {
 
         let mut removed = Vec::new();
         for uid in missing_uids {
-            if let Some(absent) = self.remove(uid, list.requested_at) {
-                removed.push(absent);
+            if let Some(absent) = self.apply_absence(&uid, list.requested_at) {
+                // The pod has a state, which is empty. `None` would mean that its reads have failed.
+                removed.push((uid, Some(absent)));
             }
         }
         removed
     }
 
-    /// Removes a pod that is not in a list. Returns it as absent, unless the store knows that already.
+    /// Handles a tracked pod that is missing in the full list which was requested at `requested_at`.
     ///
-    /// A read that is in progress may have started before that list. The pod therefore stays, without containers,
-    /// until a later list, so that the result of such a read is recognized as older.
-    fn remove(&mut self, uid: PodUid, requested_at: Instant) -> Option<ChangedPod> {
-        let tracked = self.pods.get_mut(&uid)?;
-        tracked.apply_list(&uid, &ListedPod::default(), requested_at, &mut self.owners);
+    /// Such a pod leaves the tracker in two steps, each in a call for another list:
+    ///
+    /// 1. The first list without the pod replaces its state by an absent one, which has no sandboxes and no
+    ///    containers. The call returns that state, for the store.
+    /// 2. A later list without the pod makes the tracker forget it. The call returns `None`.
+    ///
+    /// Suppose that a read of the pod began before the first list, and ends after it. The time in the absent
+    /// state shows that the result of this read is older, so the result cannot bring the pod back.
+    fn apply_absence(&mut self, uid: &PodUid, requested_at: Instant) -> Option<RuntimePod> {
+        let tracked = self.pods.get_mut(uid)?;
+        let was_absent_before = tracked.pod.as_ref().is_some_and(RuntimePod::is_absent);
 
-        let was_absent = tracked.pod.as_ref().is_some_and(RuntimePod::is_absent);
-        if was_absent && !tracked.needs_report {
-            if !self.queue.is_reading(&uid) {
-                self.pods.remove(&uid);
-            }
-            return None;
+        // In both steps, forget the IDs of the pod's containers and sandboxes.
+        tracked.apply_list(uid, &ListedPod::default(), requested_at, &mut self.owners);
+
+        // Step 1. It is repeated if the store has asked for the pod's state again.
+        if !was_absent_before || tracked.needs_report {
+            let absent = RuntimePod::absent(requested_at);
+            tracked.needs_report = false;
+            tracked.pod = Some(absent.clone());
+            return Some(absent);
         }
 
-        let absent = RuntimePod::absent(requested_at);
-        tracked.needs_report = false;
-        tracked.pod = Some(absent.clone());
-        Some((uid, Some(absent)))
+        // Step 2. While a read of the pod is in progress, this is left to a later list.
+        if !self.queue.is_reading(uid) {
+            self.pods.remove(uid);
+        }
+        None
     }
 }

@@ -37,7 +37,11 @@ pub(super) struct ReadPlan {
 }
 
 impl ReadPlan {
-    /// Takes the IDs from a list, unless newer ones are known. Returns whether the list shows something new.
+    /// Compares the known IDs of the pod's containers and sandboxes with `ids`, from a list that was
+    /// requested at `requested_at`. Takes the IDs of the list if it is the newest information.
+    ///
+    /// Returns whether the list differs from what was known. Ignores the list, and returns `false`, if it is
+    /// not newer than the last one.
     pub(super) fn apply_list(&mut self, ids: &ListedPod, requested_at: Instant) -> bool {
         let is_outdated = self.listed_at.is_some_and(|listed_at| listed_at >= requested_at);
         if is_outdated {
@@ -45,9 +49,11 @@ impl ReadPlan {
         }
 
         let differs = self.ids != *ids;
+
+        // Suppose that a lookup has added an ID after the list was requested. The list may lack that ID, and
+        // the known IDs may lack a change that the list shows. Only another list can settle a difference.
         let is_edited_since = self.is_newer_than(requested_at);
         if is_edited_since {
-            // Either side may lack a change, so only another list can settle a difference.
             if differs {
                 self.needs_list = true;
             }
@@ -89,10 +95,12 @@ impl ReadPlan {
         self.edited_at = Some(now);
     }
 
-    /// Begins a read, and resets the plan. `last` is the result of the read before.
+    /// Decides what a read of the pod asks the runtime for, and resets the plan for the next read. `last` is
+    /// the result of the previous read.
     ///
-    /// Returns the pod's IDs, and the statuses of `last` that the read does not ask for again. Returns `None`
-    /// if the read has to list the pod.
+    /// Returns the IDs of the pod's containers and sandboxes, with the statuses that are reused from `last`.
+    /// The read asks for all other statuses. Returns `None` if the IDs may be incomplete or have never been
+    /// listed, so that the read has to list them first.
     pub(super) fn begin(&mut self, last: Option<&RuntimePod>) -> Option<KnownPod> {
         let needs_list = std::mem::take(&mut self.needs_list);
         let changed = std::mem::take(&mut self.changed);
@@ -107,12 +115,17 @@ impl ReadPlan {
             return Some(known);
         }
 
-        let is_kept = |id: ContainerId| self.ids.contains(&id) && !changed.contains(&ChangedPart::Id(id));
-        let ended = last.containers().iter().filter(|it| it.state == RunState::Exited);
-        known.containers.extend(ended.filter(|it| is_kept(it.id.clone())).cloned());
-        // A sandbox can become ready, and get its pod IP, without an event.
-        let ready = last.sandboxes().iter().filter(|it| it.is_ready && !it.lacks_ips());
-        known.sandboxes.extend(ready.filter(|it| is_kept(it.id.as_str().into())).cloned());
+        // A status can be reused only if the pod still has its ID, and no change was reported for that ID.
+        let is_reusable = |id: ContainerId| self.ids.contains(&id) && !changed.contains(&ChangedPart::Id(id));
+
+        // Of the containers, only those that have exited are reused.
+        let exited = last.containers().iter().filter(|container| container.state == RunState::Exited);
+        known.containers.extend(exited.filter(|container| is_reusable(container.id.clone())).cloned());
+
+        // A sandbox can become ready, and get its pod IP, without an event. So it is read until both have
+        // happened.
+        let ready = last.sandboxes().iter().filter(|sandbox| sandbox.is_ready && !sandbox.lacks_ips());
+        known.sandboxes.extend(ready.filter(|sandbox| is_reusable(sandbox.id.as_str().into())).cloned());
         Some(known)
     }
 }

@@ -53,7 +53,10 @@ impl TrackedPod {
         }
     }
 
-    /// Applies the pod's entry in a list to the plan and to the `owners` of IDs. Returns whether it shows something new.
+    /// Updates the known IDs of the pod's containers and sandboxes from `listed`, the pod's entry in a list
+    /// of the runtime. Also updates `owners`, which maps each such ID to its pod.
+    ///
+    /// Returns whether the list differs from what was known. An outdated list is ignored, and gives `false`.
     pub(super) fn apply_list(
         &mut self,
         uid: &PodUid,
@@ -61,16 +64,19 @@ impl TrackedPod {
         requested_at: Instant,
         owners: &mut HashMap<ContainerId, PodUid>,
     ) -> bool {
-        let missing: Vec<_> = self.plan.ids.ids().filter(|id| !listed.contains(id)).collect();
-        let is_new = self.plan.apply_list(listed, requested_at);
-        if is_new {
-            for id in &missing {
-                owners.remove(id);
-            }
-            // The plan may have kept its own IDs, if they are newer than the list.
-            owners.extend(self.plan.ids.ids().map(|id| (id, uid.clone())));
+        let unlisted_ids: Vec<_> = self.plan.ids.ids().filter(|id| !listed.contains(id)).collect();
+        let differs = self.plan.apply_list(listed, requested_at);
+        if !differs {
+            return false;
         }
-        is_new
+
+        for id in &unlisted_ids {
+            owners.remove(id);
+        }
+        // Add the IDs of the plan, and not those of the list: if the plan's IDs are newer than the list, the
+        // plan has kept them. This then restores the entries that the loop has removed.
+        owners.extend(self.plan.ids.ids().map(|id| (id, uid.clone())));
+        true
     }
 
     /// Records that a read has failed. Returns the delay before the next one.
@@ -79,10 +85,11 @@ impl TrackedPod {
         next_delay(&mut self.failure_delays, FIRST_FAILURE_RETRY)
     }
 
-    /// Schedules another read if a container or the sandbox of `pod` is unsettled.
+    /// Schedules another read if a part of `pod` is unsettled: a container has not started or has an unknown
+    /// state, or the sandbox lacks its pod IP. The delay grows while the same part stays unsettled.
     ///
-    /// Returns the time and the subject of that read, for which the caller sets a timer. Returns `None` if
-    /// everything is settled, or if a read is scheduled already.
+    /// Returns the time of that read and the unsettled part, for which the caller sets a timer. Returns
+    /// `None` if everything is settled, or if a read is scheduled already.
     pub(super) fn schedule_unsettled_retry(
         &mut self,
         pod: &RuntimePod,
@@ -102,6 +109,7 @@ impl TrackedPod {
         if is_scheduled {
             return None;
         }
+        // With an event stream, an event reports each successful start, so the read can wait longer.
         let first_delay = if has_events { FIRST_UNSETTLED_RETRY_WITH_EVENTS } else { FIRST_UNSETTLED_RETRY };
         let at = now + next_delay(&mut self.unsettled_delays, first_delay);
         self.unsettled_retry = Some(at);
