@@ -194,7 +194,8 @@ impl<'a> Btf<'a> {
             return Err(none());
         }
 
-        // The first parameter is the tracepoint's own.
+        // Skip the first parameter, the `void *`. A parameter is two `u32`s: the position of its name, and
+        // its type.
         (1..function.count as usize)
             .map(|index| {
                 let parameter = function.rest + index * PARAMETER_BYTES;
@@ -223,8 +224,11 @@ impl<'a> Btf<'a> {
             .map(|searched| searched.position as usize)
     }
 
-    /// Returns the bit offset of a field in a structure, or in an unnamed structure or union in it. `None` if
-    /// there is no such field, or if the search has read as many members as `budget` allows.
+    /// Returns the bit offset of a field in a structure, or in an unnamed structure or union in it. `nesting`
+    /// is the depth of the recursion.
+    ///
+    /// Each member that is read takes one from `budget`. Returns `None` if there is no such field, or if the
+    /// budget is used up.
     fn find(
         &self,
         structure: Type,
@@ -236,6 +240,8 @@ impl<'a> Btf<'a> {
             let Some(left) = budget.checked_sub(1) else { return Ok(None) };
             *budget = left;
 
+            // A member is three `u32`s: the position of its name (0 if it has none), its type and its bit
+            // offset.
             let member = structure.rest + index * MEMBER_BYTES;
             let name = u32_at(self.bytes, member)?;
             let mut offset = u32_at(self.bytes, member + 8)?;

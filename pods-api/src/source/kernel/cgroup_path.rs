@@ -120,7 +120,10 @@ impl<'a> PodPath<'a> {
         !contains_root
     }
 
-    /// Finds the first component below the root that names a pod, and the container after it.
+    /// Finds the first component of a cgroup path below `root` that names a pod, and the container after it.
+    /// For example, `/kubepods/burstable/pod<uid>/<id>` has both. Returns `None` if no component names a pod.
+    ///
+    /// Also finds paths in `user.slice`, where any user can create them. The result says so.
     fn find(input: &'a str, root: &CgroupRoot) -> Option<PathMatch<'a>> {
         if input.len() > MAX_PATH_BYTES {
             return None;
@@ -129,18 +132,23 @@ impl<'a> PodPath<'a> {
         let mut parts = components(path).peekable();
         let start = skip_root(&mut parts, root)?;
 
-        let mut is_below_pods = root.is_pods();
+        let mut is_below_kubepods = root.is_pods();
         let mut is_of_user = false;
-        // `..` can hide `kubepods`. So the first component that is shown can be a pod, if its UID has the usual form.
-        let mut is_first_shown = start == PathStart::CutOff;
+        // In a cgroup namespace, a path can be `/../pod<uid>`, where `..` hides `kubepods`. That can only
+        // concern the first component of this loop.
+        let mut may_follow_hidden_kubepods = start == PathStart::CutOff;
         while let Some(part) = parts.next() {
-            // The name of a slice contains `kubepods`. A plain `pod<uid>` counts only below that cgroup.
-            let is_in_place = |uid: UidText<'_>| match uid {
+            let is_in_kubepods = |uid: UidText<'_>| match uid {
+                // With the systemd driver, the name of the pod's slice itself contains `kubepods`.
                 UidText::Escaped(_) => true,
-                UidText::Verbatim(uid) => is_below_pods || (is_first_shown && is_uid(uid)),
+                // With the cgroupfs driver, the name is only `pod<uid>`, so its place must show that it is a
+                // pod.
+                UidText::Verbatim(_) if is_below_kubepods => true,
+                // If the place is hidden, the UID must at least have the usual form.
+                UidText::Verbatim(uid) => may_follow_hidden_kubepods && is_uid(uid),
             };
             if let Some((uid, mut container)) = pod_of(part)
-                && is_in_place(uid)
+                && is_in_kubepods(uid)
             {
                 // `part` is a slice of `path`, so the difference is its position.
                 let parent = &path[..part.as_ptr() as usize - path.as_ptr() as usize];
@@ -152,11 +160,11 @@ impl<'a> PodPath<'a> {
             }
 
             match part {
-                KUBEPODS => is_below_pods = true,
+                KUBEPODS => is_below_kubepods = true,
                 USERS => is_of_user = true,
                 _ => {}
             }
-            is_first_shown = false;
+            may_follow_hidden_kubepods = false;
         }
         None
     }
@@ -206,8 +214,8 @@ impl<'a> ProcLine<'a> {
     }
 }
 
-/// Whether the cgroups of pods can be below a path that belongs to no pod itself. This is so if the path contains
-/// `kubepods` below the root, or if it is the root or one of its ancestors.
+/// Whether the cgroups of pods can be below a path that belongs to no pod itself. `root` is the cgroup below
+/// which pods are searched (`--cgroup-root`).
 pub(super) fn leads_to_pods(path: &str, root: &CgroupRoot) -> bool {
     let mut parts = components(path);
     for wanted in &root.0 {
@@ -220,9 +228,14 @@ pub(super) fn leads_to_pods(path: &str, root: &CgroupRoot) -> bool {
         }
     }
 
-    let mut below = parts.peekable();
-    let is_root = !root.is_whole() && below.peek().is_none();
-    is_root || root.is_pods() || below.any(names_kubepods)
+    // The path is the root, or is below it.
+    let mut below_root = parts.peekable();
+    let is_configured_root = !root.is_whole() && below_root.peek().is_none();
+    if is_configured_root {
+        return true;
+    }
+    // Any other path must contain `kubepods`: as the last component of the root, or below the root.
+    root.is_pods() || below_root.any(names_kubepods)
 }
 
 /// Whether a path component is `kubepods`, or a slice with that word in its name.
@@ -233,13 +246,16 @@ fn names_kubepods(part: &str) -> bool {
     }
 }
 
-/// Consumes the components of the root at the start of a path. If the path begins with `..`, consumes these
-/// and a QoS class after them. Returns `None` if the path is not known to be below the root.
+/// Advances `parts`, the components of a cgroup path, to where the search for a pod begins. That is usually
+/// after `root`, the cgroup below which pods are searched.
+///
+/// Returns how the path began, or `None` if the path is not known to be below `root`.
 fn skip_root<'a>(
     parts: &mut Peekable<impl Iterator<Item = &'a str>>,
     root: &CgroupRoot,
 ) -> Option<PathStart> {
-    // A cgroup namespace shows `..` instead of the components above its root.
+    // In a cgroup namespace, the path of a cgroup outside of the namespace begins with `..`, which hides the
+    // names of its ancestors.
     let mut start = PathStart::Root;
     while parts.next_if(|part| *part == "..").is_some() {
         start = PathStart::CutOff;
@@ -251,10 +267,12 @@ fn skip_root<'a>(
                 parts.next_if(|part| part == wanted)?;
             }
         }
+        // Every path is below the whole hierarchy. In `/../../burstable/pod<uid>`, also skip the QoS class,
+        // so that the pod comes next.
         PathStart::CutOff if root.is_whole() => {
             parts.next_if(|part| QOS_CLASSES.contains(part));
         }
-        // It is unknown whether the path is below the root.
+        // The hidden names may or may not be those of `root`.
         PathStart::CutOff => return None,
     }
     Some(start)

@@ -55,6 +55,8 @@ impl PodCgroup {
     pub(super) fn of(path: &str, root: &CgroupRoot) -> Option<Self> {
         let pod = PodPath::parse(path, root)?;
         let (UidText::Verbatim(uid) | UidText::Escaped(uid)) = pod.uid;
+        // A nested cgroup is below that of a container. Usually the container has created it, and not the
+        // runtime. The exception is crun, which runs the processes in such a cgroup.
         let is_nested = pod.depth > 0;
         let is_of_crun = pod.depth == 1 && path.ends_with(CRUN_CGROUP);
         Some(Self {
@@ -178,13 +180,16 @@ impl CgroupTable {
         self.cgroups.get(id)
     }
 
-    /// Adds a cgroup. Returns `false` if it is known already, or if the table or the pod's share is full.
+    /// Adds a cgroup to the table. Returns `false` if it is known already, or if there is no room for it.
+    ///
+    /// The cgroups that the runtime creates and those that containers create have separate limits. Each pod
+    /// has a share of both limits, so that it cannot displace the cgroups of others.
     pub(super) fn insert(&mut self, id: CgroupId, cgroup: PodCgroup) -> bool {
         if let Some(known) = self.cgroups.by_id.get(&id) {
             if known.path == cgroup.path && known.released.is_none() {
                 return false;
             }
-            // The entry is that of a removed cgroup, or of another path.
+            // The ID has an old entry, of a removed cgroup or with another path. Replace it.
             self.remove(id);
         }
 
@@ -210,12 +215,16 @@ impl CgroupTable {
         }
     }
 
-    /// Marks a cgroup as removed. Returns the entry as it was before, or `None` if there is none or it was marked
-    /// already.
+    /// Records that the kernel has removed (released) a cgroup. Its entry stays in the table for a while,
+    /// with the time of the removal.
+    ///
+    /// Returns the entry as it was before this call. Returns `None` if the cgroup is unknown, or if its
+    /// removal has been recorded already.
     pub(super) fn release(&mut self, id: CgroupId, now: Instant) -> Option<Arc<PodCgroup>> {
         let before = self.get(id).filter(|cgroup| cgroup.released.is_none())?.clone();
 
-        // At a limit of removed cgroups, drop the oldest one of the pod or of the whole table.
+        // The entries of removed cgroups are limited, in the pod's share of the table and in the whole table.
+        // At either limit, drop the oldest such entry to make room.
         let released_of_pod = &self.shares.get(&before.share())?.released;
         if released_of_pod.len() == MAX_OF_POD
             && let Some(&(_, oldest)) = released_of_pod.first()

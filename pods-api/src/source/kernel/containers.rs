@@ -59,7 +59,8 @@ fn run(hub: &ContainerHub, locator: &Locator, view: &KernelView, store: &PodStor
     }
 }
 
-/// Publishes what has changed. Resets the tracker instead while nobody watches, and before the first scan.
+/// Publishes the changes of containers to the clients that watch them. Resets the tracker instead while
+/// nobody watches, and before the first scan of the cgroups.
 fn update(
     tracker: &mut ContainerTracker,
     hub: &ContainerHub,
@@ -67,6 +68,7 @@ fn update(
     view: &KernelView,
     store: &PodStore,
 ) {
+    // The pods that have changed since the last call, or `None` if nobody watches.
     let work = hub.take_work();
     let tables = view.tables();
     let is_scanned = tables.host_cgroups.is_some();

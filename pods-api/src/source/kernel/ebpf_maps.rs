@@ -36,6 +36,8 @@ impl EbpfMaps {
 }
 
 impl CgroupMap for EbpfMaps {
+    /// Writes the pod and the container of a cgroup to the maps that other eBPF programs read. Returns
+    /// `false` if the write has failed, so that the caller should retry.
     fn put(&mut self, id: CgroupId, owner: &CgroupOwner) -> bool {
         let container = owner.container.as_ref().map(|container| container.as_str());
         let name = owner.name.as_ref().map(|(namespace, name)| (namespace.as_str(), name.as_str()));

@@ -46,8 +46,9 @@ impl Hierarchy {
         found.into_iter().map(|(_, hierarchy)| hierarchy).collect()
     }
 
-    /// Parses a line of mountinfo (proc_pid_mountinfo(5)). `None` unless it is a mount of a hierarchy in
-    /// which pods are searched.
+    /// Parses a line of mountinfo (proc_pid_mountinfo(5)). Returns the mounted cgroup hierarchy, and a rank
+    /// by which the caller chooses among several mounts. Returns `None` unless the line is a mount of a
+    /// hierarchy in which pods are searched.
     fn of_line(line: &[u8]) -> Option<(Rank, Self)> {
         let line = String::from_utf8_lossy(line);
         let (mount, file_system) = line.split_once(" - ")?;
@@ -57,7 +58,9 @@ impl Hierarchy {
         let point = fields.next()?;
         let kind = kind_of(file_system)?;
 
-        // In a cgroup namespace, the path of a mounted directory above the namespace's root begins with `/..`.
+        // `root` is the cgroup that is mounted. In a cgroup namespace, it can be above the namespace's root,
+        // and is then written as, for example, `/../..`. That hides its name, so it gets the empty path, like
+        // the top of the hierarchy.
         let levels_above = root.split('/').filter(|part| *part == "..").count();
         let mounted_path = if levels_above > 0 { "" } else { root.trim_end_matches('/') };
 

@@ -107,27 +107,37 @@ impl InotifyFeed {
         }
     }
 
-    /// Handles a directory that may be new: reports and watches the cgroup of a pod, and watches directories above
-    /// pods.
+    /// Handles the directory of a cgroup that may be new.
+    ///
+    /// Reports the cgroup of a pod or container as created, once. Watches the directories in which such
+    /// cgroups can appear and, with cgroup2, the file that shows whether a container has processes.
     fn on_directory(&mut self, cgroup: &Directory) {
         let directory = &cgroup.path;
         let Some(path) = self.hierarchy.path_of(directory) else { return };
+        // Whether the owner is root or the user who runs the node. Other users can create cgroups with any
+        // name.
         let is_of_node = self.node_user.controls(cgroup.owner);
         let Some(pod) = PodPath::parse(&path, &self.root) else {
+            // The cgroup belongs to no pod, but pods may appear below it, as below `kubepods`.
             if is_of_node && leads_to_pods(&path, &self.root) {
                 self.watch_directory(directory);
             }
             return;
         };
 
-        let is_container = pod.container.is_some();
-        // Another user can own the cgroup of a container, but not that of a pod.
-        let is_genuine = is_of_node || is_container;
+        // Ignore the cgroups below that of a container.
         let is_nested = pod.depth > 0;
-        if is_nested || !is_genuine {
+        if is_nested {
+            return;
+        }
+        // Another user can own the cgroup of a container, but not that of a pod.
+        let is_container = pod.container.is_some();
+        let is_forged_pod = !is_container && !is_of_node;
+        if is_forged_pod {
             return;
         }
 
+        // A directory that has been removed and created again has another ID, and is reported again.
         let id = cgroup.id;
         let last_reported = self.reported.insert(directory.to_owned(), id);
         if last_reported != Some(id) {
@@ -161,7 +171,10 @@ impl InotifyFeed {
         }
     }
 
-    /// Adds a watch. Returns its descriptor if the path was not watched before.
+    /// Adds an inotify watch for `path`. Returns its descriptor if the watch is new, and `None` if it exists
+    /// already or cannot be added.
+    ///
+    /// If a limit or an error prevents the watch, records that in `self.shortage`.
     fn add(&mut self, path: &Path, flags: WatchFlags, watched: Watched) -> Option<i32> {
         if self.watches.len() >= MAX_WATCHES && !self.by_path.contains_key(path) {
             self.shortage = Some(Errno::NOSPC);
@@ -229,6 +242,7 @@ impl InotifyFeed {
             let child = directory.join(OsStr::from_bytes(name));
             self.on_child_changed(child, event.flags);
         } else {
+            // The only other watches are on `cgroup.events`, which shows whether a container has processes.
             self.read_events_file(event.watch);
         }
     }

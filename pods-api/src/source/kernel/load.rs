@@ -112,8 +112,11 @@ struct AttachedPrograms {
     lacks_pins: bool,
 }
 
-/// Loads and attaches the programs. If that fails, logs the reason, or returns it if the configuration requires the
-/// programs. `is_successor` is whether this server will replace a running one.
+/// Loads and attaches the eBPF programs. `is_successor` is whether this server will replace a running one.
+///
+/// Returns their state, for reports, and the programs. If they cannot be loaded, the server usually runs
+/// without them: this logs the reason, and returns it as the state, with `None`. Only if the configuration
+/// requires the programs, the reason is the error of this function.
 pub(crate) fn load_as_configured(
     config: &EbpfConfig,
     is_successor: bool,
@@ -177,14 +180,18 @@ fn attach_and_pin(
     let logger = logger::take(&mut ebpf);
     let skips = load_and_attach(&mut ebpf)?;
 
+    // `directory` is where the maps are pinned. It is `Ok(None)` if pinning is off.
     let pinned = match directory {
         Ok(Some(pins)) => pin(&mut ebpf, pins).map(Some),
-        without_pins => without_pins,
+        Ok(None) => Ok(None),
+        Err(reason) => Err(reason),
     };
     let pins_problem = pinned.as_ref().err().map(ToString::to_string);
+    // Whether the failure to pin makes the server report eBPF as degraded.
     let lacks_pins = match pinned {
         Ok(_) => false,
-        // Without the file system, nobody can read a wrong map, and only `--ebpf require` asks for one.
+        // If the BPF file system is not mounted, other programs cannot read an outdated map from it either.
+        // So this counts only with `--ebpf require`, which asks for the pinned map.
         Err(PinsError::NoFilesystem(_)) => config.mode == EbpfMode::Require,
         Err(_) => true,
     };
@@ -196,8 +203,11 @@ fn attach_and_pin(
     Ok(AttachedPrograms { ebpf, ring_bytes, logger, skips, pins, pins_problem, lacks_pins })
 }
 
-/// Takes the directory for pins, and creates the maps so that they continue the shared maps in it. If either
-/// fails, creates maps that use no pins, and returns the reason instead of the directory.
+/// Locks the directory in which the maps are pinned, and creates the maps. Reuses the maps that an earlier
+/// server has pinned there for other programs to read.
+///
+/// Returns the directory and the maps. If the directory or its maps cannot be used, creates only new maps,
+/// and returns the reason in place of the directory. Fails only if that is impossible, too.
 fn create_maps_with_pins(
     plan: &LoadPlan,
     is_successor: bool,
@@ -252,6 +262,7 @@ fn distribute_maps(
     // before it is taken.
     let events = take_map(&mut ebpf, map::EVENTS)?;
     let counters = take_map(&mut ebpf, map::COUNTERS)?;
+    // `share_map` returns another handle of a map, and leaves the map in `ebpf`.
     let running = share_map(&ebpf, map::PROCESSES)?;
     let swept_tracked = share_map(&ebpf, map::TRACKED)?;
     let swept_processes = share_map(&ebpf, map::PROCESSES)?;
@@ -293,7 +304,9 @@ fn distribute_maps(
         "attached the eBPF programs"
     );
 
+    // Give the maps to their users.
     let programs = Arc::new(ebpf);
+    // Whether the server can see the processes of pods. In the initial PID namespace, that needs no scan.
     let sees_pods =
         has_initial_pids() || scan(&hierarchy, root).is_ok_and(|scan| sees_pods(&hierarchy, root, &scan));
     let readers =
@@ -325,13 +338,13 @@ fn distribute_maps(
     })
 }
 
-/// Creates the maps, except those at `shared_maps` if they exist. Tries smaller ring buffers if there is not
-/// enough memory.
+/// Creates the maps of the eBPF programs. `shared_maps` has the names and the paths of pinned maps, which are
+/// reused if they exist. Tries smaller ring buffers if there is not enough memory.
 fn create_maps(
     plan: &LoadPlan,
     shared_maps: &[(&'static str, PathBuf)],
 ) -> Result<CreatedMaps, EbpfUnavailable> {
-    // The kernel accepts no smaller one. arm64 also has pages of 16 and 64 KiB.
+    // The kernel accepts no ring buffer below one page. On arm64, a page can also have 16 or 64 KiB.
     let smallest = rustix::param::page_size() as u32;
     let mut ring_bytes = plan.ring_bytes.max(smallest);
     loop {

@@ -51,9 +51,11 @@ enum Membership {
 }
 
 impl Membership {
-    /// Reads the lines of the file: first that of cgroup2, then those of v1 in the order of [`V1_CONTROLLERS`]. Uses
-    /// the first line with a pod. `is_forgeable` returns whether another user can create cgroups in the cgroup with
-    /// this path.
+    /// Decides whether a process is in a pod, from `text`, the content of its `/proc/PID/cgroup`.
+    ///
+    /// The file has one line for each hierarchy. The line of cgroup2 is tried first, then those of v1 in the
+    /// order of [`V1_CONTROLLERS`]. `is_forgeable` returns whether another user than the node's can create
+    /// cgroups in the cgroup with a given path.
     fn of(
         text: &str,
         root: &CgroupRoot,
@@ -63,10 +65,11 @@ impl Membership {
     ) -> Self {
         let lines: Vec<_> = text.lines().filter_map(ProcLine::parse).collect();
         let v2_line = lines.iter().find(|line| line.hierarchy == 0 && line.controllers.is_empty());
-        let v2_shown = v2_line.map(|line| line.path);
-        let v2_absolute = v2_shown.and_then(|path| namespace.to_absolute(path));
-        // A path that cannot be converted is used as the file shows it.
-        let v2_path = v2_absolute.as_deref().or(v2_shown);
+        // The file has paths relative to this server's cgroup namespace. One that cannot be converted to a
+        // path in the whole hierarchy is used as it is.
+        let v2_relative = v2_line.map(|line| line.path);
+        let v2_absolute = v2_relative.and_then(|path| namespace.to_absolute(path));
+        let v2_path = v2_absolute.as_deref().or(v2_relative);
 
         let v1_paths =
             V1_CONTROLLERS.into_iter().filter_map(|controller| path_of_controller(&lines, controller));
@@ -74,8 +77,11 @@ impl Membership {
         Self::of_paths(&paths, root, pods, is_forgeable)
     }
 
-    /// Decides from the cgroup paths of a process, one for each hierarchy. The first path with a pod counts.
-    /// The process is outside of pods only if no path leaves a doubt.
+    /// Decides whether a process is in a pod, from its cgroup paths, one for each hierarchy. The first path
+    /// that names a pod counts.
+    ///
+    /// A process outside of pods can get the rights of the host, so any doubt gives `Unsure`. `is_forgeable`
+    /// returns whether another user than the node's can create cgroups in the cgroup with a given path.
     fn of_paths(
         paths: &[&str],
         root: &CgroupRoot,
@@ -86,15 +92,19 @@ impl Membership {
             if let Some(pod) = PodPath::parse(path, root) {
                 return match locate(&pod, pods) {
                     Some(location) if !is_forgeable(pod.parent) => Self::In(location),
+                    // The pod is unknown, or another user may have created a cgroup with its name.
                     _ => Self::Unsure(path.to_owned()),
                 };
             }
+            // The parser also rejects a path that is too long, and one that names a pod in `user.slice`.
+            // Neither proves that the process is outside of pods.
             if path.len() > MAX_PATH_BYTES || PodPath::is_of_user(path, root) {
                 return Self::Unsure(path.to_owned());
             }
         }
 
-        // With a wrong --cgroup-root, pods must not get the rights of the host.
+        // If a path names a pod outside of `root`, --cgroup-root may be wrong. That must not give pods the
+        // rights of the host.
         if let Some(path) = paths.iter().find(|path| PodPath::is_beside_root(path, root)) {
             return Self::Unsure((*path).to_owned());
         }
@@ -104,6 +114,8 @@ impl Membership {
             // Without a line for these hierarchies, the process can still be in a pod.
             return Self::Unsure(String::new());
         };
+        // A path that begins with `/..` is partly hidden by this server's cgroup namespace. The hidden part
+        // may name a pod.
         let is_cut_off = paths.iter().any(|path| path.starts_with("/.."));
         if is_cut_off { Self::Unsure((*longest).to_owned()) } else { Self::Outside((*longest).to_owned()) }
     }
@@ -183,21 +195,35 @@ impl Locator {
         cgroups.iter().filter_map(|cgroup| hierarchy.directory_of(&cgroup.path)).collect()
     }
 
-    /// Decides about a cgroup that the tables lack. Requests a scan if that can find it.
+    /// Answers a lookup for a cgroup ID that is not among the known cgroups of pods in `tables`.
+    ///
+    /// Returns `Never` if the cgroup is outside of pods or is gone, and `NotYet` if an event or a scan of the
+    /// cgroup hierarchy may still find it. Requests such a scan if the cgroup may exist.
     fn locate_untracked(&self, id: CgroupId, tables: &KernelTables) -> Located {
         let unknown =
             || format!("{UNKNOWN_CGROUP} {id}: it has been removed, or this server has not seen it yet");
-        let Some(host_cgroups) = &tables.host_cgroups else { return Located::NotYet(unknown()) };
-        // Read this first, so that the other maps include the cgroup.
-        let newest = self.view.cgroup_count(CgroupCount::Newest);
+        let in_no_pod = || Located::Never(format!("no pod has a cgroup with the ID {id}"));
 
-        // The first cgroup of the host is the mounted one, and all pods are younger than that.
-        let is_outside_of_pods = host_cgroups.contains(&id)
-            || host_cgroups.first().is_some_and(|mounted| id < *mounted)
-            || self.view.processes.as_ref().is_some_and(|maps| maps.is_outside_of_pods(id));
-        if is_outside_of_pods {
-            return Located::Never(format!("no pod has a cgroup with the ID {id}"));
+        // These are the cgroups outside of pods that the last scan has found. They are unknown before the
+        // first scan.
+        let Some(host_cgroups) = &tables.host_cgroups else { return Located::NotYet(unknown()) };
+        // Read the newest ID before the checks below, so that the eBPF maps which they read include all
+        // cgroups up to that ID.
+        let newest_in_kernel = self.view.cgroup_count(CgroupCount::Newest);
+
+        if host_cgroups.contains(&id) {
+            return in_no_pod();
         }
+        // IDs only increase. The host's lowest ID is that of the mounted cgroup, and all pods are younger.
+        let is_older_than_all_pods = host_cgroups.first().is_some_and(|mounted| id < *mounted);
+        if is_older_than_all_pods {
+            return in_no_pod();
+        }
+        // The eBPF programs may have seen the path of a cgroup that the scan has not.
+        if self.view.processes.as_ref().is_some_and(|maps| maps.is_outside_of_pods(id)) {
+            return in_no_pod();
+        }
+
         // The event of the cgroup can be among those that the `kernel` thread has not read yet.
         if self.view.is_ahead_of(tables) {
             return Located::NotYet(unknown());
@@ -207,11 +233,14 @@ impl Locator {
             return Located::Never(unknown());
         }
 
-        // IDs only increase, so a scan cannot find an ID above the newest one.
-        let may_exist = newest.is_none_or(|newest| id.0 <= newest)
-            || host_cgroups.last().is_some_and(|newest_of_host| id < *newest_of_host)
-            || tables.cgroups.newest().is_some_and(|newest_of_pods| id < newest_of_pods);
-        if may_exist {
+        // IDs only increase, so a scan cannot find an ID that is above all that the kernel has given out.
+        let is_above_newest = newest_in_kernel.is_some_and(|newest| id.0 > newest);
+        // A known cgroup with a higher ID proves that this one has been given out nevertheless.
+        let has_younger_cgroup = || {
+            host_cgroups.last().is_some_and(|newest_of_host| id < *newest_of_host)
+                || tables.cgroups.newest().is_some_and(|newest_of_pods| id < newest_of_pods)
+        };
+        if !is_above_newest || has_younger_cgroup() {
             self.view.request_scan();
         }
         Located::NotYet(unknown())
@@ -274,6 +303,7 @@ impl Locator {
                  is not below --cgroup-root, may have been created by a user, or is hidden by this server's cgroup \
                  namespace"
             )),
+            // The cgroups could not be read, or the process has exited.
             None => match self.locate_zombie(pid, pods) {
                 Some(location) => Located::Found(location),
                 None if is_alive(pidfd) => {
@@ -326,6 +356,8 @@ impl Locate for Locator {
         self.locate_in_maps(pid, pods, |pid| !exists(pid))
     }
 
+    /// Finds the pod of a process: first in the maps of the eBPF programs, which also have recently ended
+    /// processes, then in `/proc`.
     fn process(&self, pid: Pid, pods: &Snapshot) -> Located {
         if let Some(location) = self.recorded_process(pid, pods) {
             return Located::Found(location);
@@ -336,7 +368,9 @@ impl Locate for Locator {
             return in_proc;
         }
 
-        // The process may be exiting, or may have ended meanwhile.
+        // The process may be exiting, or may have ended since the first look at the maps. So look again, and
+        // this time accept the record of an ended process even if its PID still exists, as long as it does
+        // not run.
         match self.locate_in_maps(pid, pods, |pid| !process_cgroups::is_running(pid)) {
             Some(location) => Located::Found(location),
             None => in_proc,
@@ -363,15 +397,18 @@ impl Locate for Locator {
         self.view.is_ahead_of(&self.view.tables())
     }
 
+    /// Finds the pod of a cgroup path that a client has sent, for example from its own `/proc/PID/cgroup`.
     fn cgroup_path(&self, path: &str, pods: &Snapshot) -> Located {
-        // Also accept the path of the directory, which shells show.
+        // Also accept the path of the directory, such as `/sys/fs/cgroup/kubepods/...`.
         let mount = self.view.report().hierarchy;
         let path = mount.and_then(|mount| path.strip_prefix(&*mount)).unwrap_or(path);
 
-        // The caller's cgroup namespace can hide the root. The pod's UID still shows whether it is one of this node.
+        // If the client is in a cgroup namespace, the path can begin with `..`, which hides whether it is
+        // below --cgroup-root. Then accept a pod anywhere in the hierarchy: its UID still shows whether it is
+        // one of this node.
         let whole = CgroupRoot::default();
-        let first_shown = first_below_namespace(path);
-        let root = if first_shown.is_some() { &whole } else { &self.root };
+        let first_after_dots = first_below_namespace(path);
+        let root = if first_after_dots.is_some() { &whole } else { &self.root };
 
         if let Some(pod) = PodPath::parse(path, root) {
             return match locate(&pod, pods) {
@@ -385,8 +422,8 @@ impl Locate for Locator {
                  pods are there, set --cgroup-root"
             ));
         }
-        // The namespace can hide the pod, too. Then the path begins with the container.
-        if let Some(id) = first_shown.and_then(container_of) {
+        // The `..` can hide the pod, too, as in `/../<container ID>`. Then find the pod by that container.
+        if let Some(id) = first_after_dots.and_then(container_of) {
             return match self.locate_container(id, pods) {
                 Some(location) => Located::Found(location),
                 None => Located::NotYet(format!("the container of the cgroup path {path:?} is unknown")),

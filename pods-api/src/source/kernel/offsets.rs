@@ -72,7 +72,9 @@ pub(super) fn of_running_kernel() -> Result<Globals, EbpfUnavailable> {
     from_btf(&bytes)
 }
 
-/// Computes the globals for the kernel with this BTF.
+/// Computes the values of the eBPF programs' global variables from the kernel's BTF: the offsets of the
+/// fields that the programs read, and which arguments two tracepoints have. Fails if the programs cannot run
+/// on this kernel.
 fn from_btf(bytes: &[u8]) -> Result<Globals, EbpfUnavailable> {
     let btf = Btf::parse(bytes)?;
     let mut globals = Globals::new();

@@ -53,8 +53,11 @@ impl Feed for EventRing {
         self.events.as_fd()
     }
 
+    /// Passes up to [`BATCH`] events from the ring buffer to `apply`. Returns whether the buffer is empty.
+    /// Only then, it also reports the events that the eBPF programs have lost.
     fn drain(&mut self, apply: &mut dyn FnMut(KernelEvent)) -> bool {
-        // Read the counters first, so that the loop below reads every event that is older than these losses.
+        // Count the lost events first. When the loop below has emptied the buffer, it has then read every
+        // event that is older than these losses.
         let lost = self.status.lost();
 
         let mut is_empty = false;

@@ -87,20 +87,27 @@ impl Scanner<'_> {
         Vec::new()
     }
 
-    /// Adds a cgroup whose parent is outside of pods. Returns whether the walk must read its directory. It
-    /// need not for a cgroup of a pod or of another user: this adds what counts below those.
+    /// Adds a cgroup to the scan, as one of a pod or as one of the host. Its parent belongs to no pod.
+    ///
+    /// Returns whether the caller must go on to the children of this cgroup. That is not needed for the
+    /// cgroup of a pod, or for one that another user owns, because this function adds what is below those
+    /// itself.
     fn add(&mut self, cgroup: &Directory) -> bool {
         // `None` if the path is not UTF-8. Then it names no pod.
         let path = self.hierarchy.path_of(&cgroup.path);
+        // Whether the owner is root or the user who runs the node. Other users can create cgroups with any
+        // name.
         let is_of_node = self.node_user.controls(cgroup.owner);
 
         if let Some(path) = &path
             && let Some(pod) = PodPath::parse(path, self.root)
         {
             let added = match pod.container {
-                // In one layout, the cgroup that names the pod is that of a container. Any user can own it.
+                // In one layout of cgroups, a single name has both the pod and the container. Any user can
+                // own the cgroup of a container.
                 Some(_) => self.add_container(cgroup),
                 None if is_of_node => self.add_pod(cgroup),
+                // Another user has created a cgroup with the name of a pod. Ignore it.
                 None => Ok(()),
             };
             if let Err(error) = added {
@@ -117,6 +124,7 @@ impl Scanner<'_> {
             return false;
         }
 
+        // Remember the directories in which new pods can appear, so that inotify can watch them.
         if path.is_some_and(|path| leads_to_pods(&path, self.root)) {
             add_with_parents(&mut self.scan.above_pods, &cgroup.path, &self.hierarchy.mount);
         }

@@ -29,10 +29,12 @@ pub(super) struct Seeded {
     pub(super) new_processes: usize,
 }
 
-/// Adds the entries, by the same rules as the programs.
+/// Adds the existing cgroups and processes of pods to the maps `tracked` and `processes` of the eBPF
+/// programs. These add only what appears after they were attached, by the same rules. Returns the cgroups
+/// that were found, and the number of added processes.
 ///
-/// Ignores errors. They mean that a cgroup was removed, that the programs have already added an entry, or that the map
-/// is full.
+/// Ignores errors. They mean that a cgroup was removed, that the programs have already added an entry, or
+/// that the map is full.
 pub(super) fn fill(
     scope: &NodeScope,
     tracked: &mut HashMap<MapData, u64, TrackedCgroup>,
@@ -52,8 +54,10 @@ pub(super) fn fill(
     seeded
 }
 
-/// Adds the containers of a pod to `tracked`, and its processes to `processes`, up to the pod's shares. A
-/// process in a cgroup below that of a container is added as one of the container.
+/// Adds the cgroups of a pod's containers to the eBPF map `tracked`, and the pod's processes to the map
+/// `processes`, up to the limits for one pod. Records in `seeded` what it has found.
+///
+/// A process in a cgroup below that of a container is added as a process of the container.
 fn add_contents_of_pod(
     pod: &Directory,
     tracked: &mut HashMap<MapData, u64, TrackedCgroup>,
@@ -64,8 +68,9 @@ fn add_contents_of_pod(
     let mut added = add_processes(processes, pod, pod.id.0, share);
 
     for container in first_children(&pod.path, POD_CONTAINERS as usize).unwrap_or_default() {
-        // This replaces an entry: if the container is new and its pod had no entry yet, the programs have
-        // taken it for a pod.
+        // The flags 0 let this overwrite an entry. Suppose that the container was created after the eBPF
+        // programs were attached, but before its pod had an entry. Then the programs have taken its cgroup
+        // for that of a pod.
         let _ = tracked.insert(container.id.0, TrackedCgroup::new(Role::Container, pod.id.0), 0);
 
         let nested = descendants(&container.path).unwrap_or_default();
@@ -77,7 +82,8 @@ fn add_contents_of_pod(
     seeded.new_processes += added;
 }
 
-/// Adds up to `limit` processes of a cgroup, as those of the tracked cgroup `owner`. Returns their number.
+/// Adds up to `limit` processes of a cgroup to the eBPF map `processes`. Their entries name `owner`, the
+/// cgroup ID of their container or pod. Returns the number of added entries.
 fn add_processes(
     processes: &mut HashMap<MapData, u32, ProcessEntry>,
     cgroup: &Directory,
@@ -92,8 +98,9 @@ fn add_processes(
         if processes.insert(pid, ProcessEntry { cgroup_id: owner }, ONLY_NEW).is_err() {
             continue;
         }
-        // A process can exit before it has its entry, which is then removed here. If it exits later, the
-        // programs remove the entry and count that, so it must count as added.
+        // If the process has exited before the insertion, the eBPF programs will never remove its entry, so
+        // remove it here. If that fails, the process has exited after the insertion, and the programs have
+        // removed the entry. They have counted that removal, so the entry must count as added.
         let is_alive = Pid::new(pid.cast_signed()).is_some_and(exists);
         if !is_alive && processes.remove(&pid).is_ok() {
             continue;
@@ -103,8 +110,11 @@ fn add_processes(
     added
 }
 
-/// Calls `found` for each cgroup in or below `directory` from `kubepods` down to the pods.
+/// Calls `found` for `kubepods`, the cgroups of pods and those in between, as far as they are `directory` or
+/// below it. Does not descend into pods. `depth` is the depth of the recursion.
 fn walk(directory: &Directory, scope: &NodeScope, depth: usize, found: &mut dyn FnMut(&Directory, Role)) {
+    // The role of a cgroup depends on its path, beginning with the last component of the cgroup root. A
+    // cgroup outside of `kubepods` has none.
     let above_root = scope.root.parent().map_or(0, |parent| parent.as_os_str().len());
     let path_from_root = &directory.path.as_os_str().as_bytes()[above_root..];
     let role = Role::of_path(path_from_root);
@@ -112,7 +122,7 @@ fn walk(directory: &Directory, scope: &NodeScope, depth: usize, found: &mut dyn 
         found(directory, role);
     }
 
-    // The owner of a cgroup can create others in it.
+    // Only root and the user who runs the node are trusted. Another owner could create cgroups with any name.
     let is_of_node = scope.user.controls(directory.owner);
     if role == Some(Role::Pod) || depth > MAX_DEPTH || !is_of_node {
         return;

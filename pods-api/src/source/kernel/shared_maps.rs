@@ -44,7 +44,10 @@ impl SharedMaps {
         Ok(())
     }
 
-    /// Removes an entry, and gives its room in the small map to another one.
+    /// Removes the entry of a cgroup from both maps.
+    ///
+    /// Both maps should have the same entries, but those in `self.waiting` did not fit into the small one.
+    /// This copies as many of them from the large map as fit after the removal.
     pub(super) fn remove(&mut self, id: u64) {
         // These calls fail if the programs have already removed the entries.
         let _ = self.large.remove(&id);

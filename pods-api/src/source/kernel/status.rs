@@ -117,7 +117,12 @@ impl EbpfStatus {
         counters.iter().map(Counters::lost).sum::<u64>() + self.skips.seen(Repair::Scan)
     }
 
-    /// Returns when each kind of loss has last occurred. What a pod loses beyond its own share is none of them.
+    /// Records which counters of losses have grown since the last call. `counters` has one element for each
+    /// CPU.
+    ///
+    /// Returns when each was last seen to grow, or `None` if it never has, in this order: the ring buffer was
+    /// full, a cgroup could not be written to a map, the map of processes was full. What is left out because
+    /// a pod has exceeded its own limit does not count.
     fn note_losses(&self, counters: &[Counters]) -> [Option<Instant>; LOSSES.len()] {
         let sum = |field: fn(&Counters) -> u64| counters.iter().map(field).sum::<u64>();
         let counts = [

@@ -32,8 +32,10 @@ struct Census {
 }
 
 impl ProcessSweeper {
-    /// Removes the processes for which `exists` returns `false`, and corrects each pod's count of processes, which the
-    /// programs keep without a lock. Calls `pause` after each small step.
+    /// Repairs the maps of the eBPF programs, which can miss the exit of a process.
+    ///
+    /// Removes the processes for which `exists` returns `false`. Then corrects each pod's count of processes,
+    /// which can be wrong because the programs update it without a lock. Calls `pause` after each small step.
     pub(super) fn sweep(&mut self, exists: &dyn Fn(Pid) -> bool, pause: &mut dyn FnMut()) {
         let tracked = self.read_tracked(pause);
         let census = self.count_processes(&tracked, exists, pause);
@@ -81,7 +83,8 @@ impl ProcessSweeper {
         for entry in self.processes.iter().take(MAX_STEPS) {
             pause();
             let Ok((number, process)) = entry else { continue };
-            // An iteration that starts again returns entries twice.
+            // The iteration of an eBPF map starts again if its current entry is removed, so a PID can come
+            // twice.
             if !seen.insert(number) {
                 continue;
             }

@@ -187,7 +187,11 @@ impl Schedule {
 }
 
 impl KernelLoop {
-    /// Handles events, and scans and sweeps when they are due, until the thread is stopped.
+    /// Runs the `kernel` thread until it is stopped.
+    ///
+    /// Handles the events of cgroups and processes. Because events can be missed, it also scans the cgroup
+    /// hierarchy, and sweeps the eBPF maps for processes that have ended. Each of these runs at intervals and
+    /// on request.
     fn run(&mut self) {
         if self.feed.is_some() && can_preempt_programs() {
             avoid_preempting_programs();
@@ -273,8 +277,11 @@ impl KernelLoop {
         EventBatch { count, is_drained }
     }
 
-    /// Passes an event of the eBPF programs to the tracker. Returns `false` if the event does not count for
-    /// the report, because it is one of cgroup2 and the pods are not in that hierarchy.
+    /// Passes an event of the eBPF programs to the tracker of cgroups. Returns whether the event counts in
+    /// the statistics.
+    ///
+    /// The programs see only cgroup2. If the pods are in cgroup v1, this drops all events but losses and the
+    /// exits of first processes, and they usually do not count.
     fn handle_ebpf_event(&mut self, event: KernelEvent, now: Instant, pods: &Snapshot) -> bool {
         match event {
             KernelEvent::FirstProcessExited(cgroup, pid, wait_status) => {
@@ -288,12 +295,14 @@ impl KernelLoop {
                 self.report_missed_exits();
                 self.tracker.apply(event, now, pods);
             }
-            // The container has left its cgroup, and has not ended.
+            // The cgroup has become empty, but the first process of its container still runs in another one.
+            // Drop the event, because the tracker would take it for the end of the container.
             KernelEvent::CgroupPopulated { id, is_populated: false }
                 if self.exits.as_ref().is_some_and(|exits| exits.outlives(id)) => {}
             _ if self.tracker.is_v2 => self.tracker.apply(event, now, pods),
-            // If both versions are mounted, a runtime creates a pod's cgroups in v1 first. The last scan ran
-            // before this cgroup existed, so it chose v1. Scan again to choose cgroup2.
+            // The pods seem to be in v1, but here is one in cgroup2. If both versions are mounted, a runtime
+            // creates a pod's cgroups in v1 first. The last scan ran before this cgroup existed, so it chose
+            // v1. Scan again to choose cgroup2.
             KernelEvent::CgroupCreated { path, .. } if PodPath::parse(&path, &self.root).is_some() => {
                 self.view.request_scan();
                 return false;
@@ -324,8 +333,8 @@ impl KernelLoop {
             self.tracker.apply(event, now, pods);
         });
 
-        // All processes of root share one limit of watches, also those in pods. The scan reports the
-        // shortage.
+        // A shortage means that a watch could not be added. That can begin at any time, because all processes
+        // of root share one limit of watches, also those in pods. Request a scan, which reports the shortage.
         if inotify.shortage.is_some() && !had_shortage {
             self.view.request_scan();
         }
@@ -347,7 +356,8 @@ impl KernelLoop {
     /// the next scan.
     fn scan(&mut self) {
         let started = Instant::now();
-        // Read this first, because the scan can miss a cgroup that is created while it runs.
+        // Note the highest cgroup ID before the scan, because the scan can miss a cgroup that is created
+        // while it runs.
         let newest_in_kernel = self.view.cgroup_count(CgroupCount::Newest).unwrap_or(0);
         let newest_cgroup = newest_in_kernel.max(self.tracker.newest_known());
         let was_v2 = self.tracker.is_v2;
@@ -373,7 +383,9 @@ impl KernelLoop {
         }
 
         self.scans = Schedule::after_run(started, self.scan_interval());
-        // Only a complete scan of the same hierarchy has seen all cgroups up to the newest one.
+        // Lookups take an unknown cgroup with an ID up to `scanned_up_to` as gone. That is only right if the
+        // scan has read everything, and if `newest_cgroup` is an ID of the scanned hierarchy. Otherwise, 0
+        // makes no such claim.
         let is_complete = hierarchy.is_v2 == was_v2 && scan.missing.is_none();
         let scanned_up_to = if is_complete { newest_cgroup } else { 0 };
         self.tracker.finish_scan(scan.host_cgroups, scanned_up_to);

@@ -128,7 +128,10 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    /// Sets the hierarchy that has the pods. The IDs in v1 and v2 are independent, so no known cgroup exists in the other one.
+    /// Sets whether the pods are in cgroup2 or in cgroup v1.
+    ///
+    /// The two hierarchies have independent cgroup IDs. So after a switch, all known cgroups count as
+    /// removed, and the results of the last scan are dropped.
     pub(super) fn use_hierarchy(&mut self, is_v2: bool, now: Instant) {
         if self.is_v2 == is_v2 {
             return;
@@ -221,13 +224,16 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    /// Handles deadlines, and publishes the tables if they have changed.
+    /// Does the work that has become due: forgets cgroups that were removed long ago, and retries those with
+    /// an incomplete entry. Then publishes the tables to other threads if they have changed.
     pub(super) fn advance(&mut self, now: Instant, pods: &Snapshot) {
         if self.cgroups.expire(now, self.keep) {
             self.is_changed = true;
         }
         self.retry_due_cgroups(now, pods);
 
+        // If events were lost, send a hint that causes a list of all containers of the runtime. Such hints
+        // have a minimum interval.
         if self.is_everything_due && self.next_everything().is_none_or(|next| next <= now) {
             self.is_everything_due = false;
             self.last_everything = Some(now);
@@ -282,16 +288,21 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         std::mem::take(&mut self.is_scan_requested)
     }
 
-    /// Adds a cgroup of a pod to the table and to the kernel's map, and sends a hint if it is that of a
-    /// container. Plans a retry if its entry in the map is incomplete. Ignores cgroups outside of pods.
+    /// Records a new cgroup of a pod in the table and in the eBPF map of cgroups. Ignores cgroups outside of
+    /// pods.
+    ///
+    /// For the cgroup of a container, sends a hint, so that the server asks the runtime about it. Plans a
+    /// retry if the entry in the eBPF map is incomplete, for example because the pod's name is not known yet.
     fn create(&mut self, id: CgroupId, path: &str, found_by: FoundBy, now: Instant, pods: &Snapshot) {
         let Some(mut cgroup) = PodCgroup::of(path, &self.root) else { return };
-        // A cgroup that a scan has found probably has processes. If not, its removal only causes an unnecessary hint.
+        // A cgroup that has just been created is empty. One that a scan has found probably has processes. If
+        // it has none, its removal only causes an unnecessary hint.
         cgroup.is_populated = found_by == FoundBy::Scan;
         let container = cgroup.own_container().cloned();
 
         if !self.cgroups.insert(id, cgroup) {
-            // The table or the pod's share of it is full. A later scan may find room.
+            // Either the cgroup is known already, or the table or the pod's share of it is full. In the
+            // second case, count the cgroup as ignored. A later scan may find room.
             if self.cgroups.get(id).is_none() {
                 self.view.edit_report(|report| report.ignored_total += 1);
             }
@@ -328,8 +339,8 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    /// Marks a cgroup as removed, and removes it from the kernel's map. Sends a hint if this is the first
-    /// sign of the end of a container.
+    /// Records that a cgroup has been removed, and deletes it from the eBPF map. If this is the first sign
+    /// that a container has ended, sends a hint, so that the server asks the runtime about it.
     fn release(&mut self, id: CgroupId, now: Instant) {
         let Some(cgroup) = self.cgroups.release(id, now) else { return };
         self.is_changed = true;
@@ -339,18 +350,20 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             map.remove(id);
         }
 
-        // In v1, the removal of the cgroup is the first event at the end of a container. In v2, there was an earlier
-        // event, unless it was lost.
+        // In cgroup v1, no event comes before the removal. In cgroup2, an earlier event reports that the
+        // cgroup is empty. If the cgroup still counts as populated, that event was lost.
         let is_first_sign = cgroup.is_populated || !self.is_v2;
         if is_first_sign && let Some(container) = cgroup.own_container() {
             (self.hint)(RuntimeHint::Ended(container.clone()));
         }
     }
 
-    /// Tries again to find the pod of a new cgroup, and to complete its entry in the kernel's map.
+    /// Tries again to complete the entry of a new cgroup in the eBPF map. The entry needs the name of the
+    /// pod, which is unknown until the pod is in `pods`.
     ///
-    /// While the pod is unknown, the retries repeat the hint, with growing pauses, for [`HINT_TIME`]. Later
-    /// retries only try to complete the entry.
+    /// For the first [`HINT_TIME`], the retries have growing pauses, and each sends a hint that makes the
+    /// server ask the runtime about the container. After that, `retry_late` schedules rare retries without
+    /// hints.
     fn retry(&mut self, id: CgroupId, pending: &PendingCgroup, now: Instant, pods: &Snapshot) {
         let Some(cgroup) = self.cgroups.get(id).filter(|cgroup| cgroup.released.is_none()).cloned() else {
             return;
@@ -368,6 +381,7 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             return;
         }
 
+        // The pod is still unknown, and the time for hints is not over.
         if pending.hints_end.is_some_and(|end| now < end) {
             let delay = (pending.delay * 2).min(LAST_RETRY);
             self.pending.insert((now + delay, id), PendingCgroup { delay, ..*pending });
@@ -379,6 +393,8 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
             return;
         }
 
+        // The time for hints is over. `retry_late` clears `hints_end`, so each container is counted only
+        // once.
         let have_hints_just_ended = pending.hints_end.is_some();
         if have_hints_just_ended && container.is_some() {
             tracing::debug!(cgroup = &*cgroup.path, "no source knows the pod of this cgroup");
@@ -401,10 +417,15 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         self.pending.insert((next, id), PendingCgroup { hints_end: None, ..*pending });
     }
 
-    /// Writes the entry of a cgroup to the kernel's map, which contains only cgroups of cgroup2. Returns whether the
-    /// entry is complete or the cgroup needs none. Until a source reports the pod, the entry lacks the pod's name.
+    /// Writes the pod and the container of a cgroup to the eBPF map of cgroups, which exists only for
+    /// cgroup2.
+    ///
+    /// Returns `true` if nothing is left to do, because the entry is complete or the cgroup needs none.
+    /// Returns `false` if the caller should retry: the pod or its name is not known yet, or a write has
+    /// failed. An entry without the name is written nevertheless.
     fn write_entry(&mut self, id: CgroupId, pods: &Snapshot) -> bool {
         let Some(cgroup) = self.cgroups.get(id) else { return true };
+        // The cgroups that a container creates below its own get no entry.
         if !cgroup.is_of_runtime {
             return true;
         }
@@ -416,8 +437,12 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
 
         let map = match &mut self.map {
             Some(map) if self.is_v2 => map,
+            // There is no map to write to. The retries still help to find the pod, so they go on until it is
+            // known.
             _ => return has_name,
         };
+        // If the eBPF programs have missed the creation of this pod or container, make them report its
+        // events.
         if !cgroup.is_nested {
             let is_tracked = map.track(id, container.is_some());
             if !is_tracked {

@@ -27,7 +27,8 @@ pub(crate) struct FirstProcess {
 }
 
 impl FirstProcess {
-    /// Searches the directories of a container's cgroups. `None` while the runtime still prepares the process.
+    /// Finds the first process of a container, given the directories of its cgroups. Returns `None` if there
+    /// is no such process, or if the runtime is still preparing it.
     pub(super) fn find(cgroups: &[PathBuf]) -> Option<Self> {
         let pids = members(cgroups);
         let opened = pids.iter().filter_map(|pid| Process::new(*pid).ok());
@@ -37,11 +38,13 @@ impl FirstProcess {
             .filter(|(stat, _)| !pids.contains(&stat.ppid))
             .min_by_key(|(stat, _)| stat.starttime)?;
 
+        // The kernel sets this flag at `fork`, and clears it at `exec`.
         let has_executed = stat.flags & StatFlags::PF_FORKNOEXEC.bits() == 0;
         if !has_executed {
             return None;
         }
-        // The PID may have been reused before its directory was opened.
+        // Another process may have got this PID before `/proc/PID` was opened. So check again that the PID is
+        // in the container.
         if !members(cgroups).contains(&stat.pid) {
             return None;
         }

@@ -41,8 +41,12 @@ impl NamespaceChecks {
         self.next_round
     }
 
-    /// Returns the containers to check now: none before the next round, and otherwise the next ordinary ones,
-    /// the privileged and the new ones. Each new one then becomes privileged or ordinary.
+    /// Returns the containers whose namespaces must be read again now. The checks run in rounds, so the
+    /// result is empty until the next round is due.
+    ///
+    /// A privileged process can change its namespaces, so each round has all privileged containers. It also
+    /// has the containers that are new since the last round, and a part of the ordinary ones, which take
+    /// turns.
     pub(super) fn take_due(
         &mut self,
         now: Instant,
@@ -56,6 +60,7 @@ impl NamespaceChecks {
         let mut due = self.next_ordinary();
         due.extend(self.privileged.iter().chain(&self.new).cloned());
 
+        // After its first round, a container is no longer new.
         for id in std::mem::take(&mut self.new) {
             if is_privileged(&id) {
                 self.privileged.insert(id);
@@ -64,6 +69,7 @@ impl NamespaceChecks {
             }
         }
 
+        // Without containers, the rounds stop until one is added.
         self.next_round = if due.is_empty() { None } else { Some(now + ROUND) };
         due
     }

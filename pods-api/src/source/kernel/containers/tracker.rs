@@ -104,7 +104,10 @@ impl CgroupRank {
 }
 
 impl ContainerTracker {
-    /// Returns what has changed since the last call. The first call returns all containers.
+    /// Returns the changes of containers since the last call. The first call returns all containers.
+    ///
+    /// A change is `(id, Some(event))` for a new state of a container, or `(id, None)` if the tracker has
+    /// forgotten the container, because none of its cgroups is in `tables` any more.
     pub(super) fn update(
         &mut self,
         tables: &KernelTables,
@@ -113,17 +116,19 @@ impl ContainerTracker {
         facts: &impl ContainerFacts,
         now: Instant,
     ) -> Vec<ContainerChange> {
+        // Collect the containers that may have changed.
         let mut due = self.apply_cgroups(&tables.cgroups);
         for pod in changed_pods {
             self.add_containers_of(Some(pod), &mut due);
         }
-        // Any changed pod can be that of a container whose pod is not certain.
+        // The pod of some containers is not certain yet. Any changed pod may be theirs, so look at them, too.
         if !changed_pods.is_empty() {
             self.add_containers_of(None, &mut due);
         }
         self.take_due_retries(now, &mut due);
         self.check_namespaces(facts, now, &mut due);
 
+        // Take each of them out of the tracker, compute its state, and put it back unless it is gone.
         let mut changes = Vec::new();
         for id in due {
             let Some(mut container) = self.containers.remove(&id) else { continue };
@@ -161,8 +166,11 @@ impl ContainerTracker {
         }
     }
 
-    /// Runs a round of the checks of namespaces, if it is time for one. Adds each checked container to `due`,
-    /// unless its first process is still in its namespaces.
+    /// Finds the containers whose first process has left one of its namespaces, or has ended, and adds them
+    /// to `due`, the containers whose state is computed again.
+    ///
+    /// No event reports a change of namespaces. So `self.checks` chooses some containers at intervals, and
+    /// this does nothing in between.
     fn check_namespaces(
         &mut self,
         facts: &impl ContainerFacts,
@@ -221,8 +229,10 @@ impl ContainerTracker {
 }
 
 impl TrackedContainer {
-    /// Updates the pod and the first process, and returns the current state as an event. `None` while the pod
-    /// is not certain.
+    /// Computes the current state of the container `id` from its cgroups, and returns it as an event for
+    /// watches. Stores the container's pod and first process in `self`.
+    ///
+    /// Returns `None` while it is not certain which pod the container belongs to.
     fn describe(
         &mut self,
         id: &ContainerId,
@@ -230,6 +240,7 @@ impl TrackedContainer {
         pods: &Snapshot,
         facts: &impl ContainerFacts,
     ) -> Option<ContainerEvent> {
+        // IDs of cgroups only increase, so the oldest cgroup comes first.
         let mut cgroups: Vec<_> =
             self.cgroups.iter().filter_map(|id| Some((*id, &**tables.cgroups.get(*id)?))).collect();
 
@@ -243,27 +254,31 @@ impl TrackedContainer {
         cgroups.retain(|(_, cgroup)| facts.pod_of(cgroup, pods).is_none_or(|pod| pod == uid));
         let pod = pods.get_or_deleted(uid.as_str()).map(Arc::as_ref);
 
+        // Put the container's own cgroup before the nested ones, which are below it.
         cgroups.sort_by_key(|(_, cgroup)| CgroupRank::of(cgroup));
-        let existing: Vec<_> = cgroups
+        let existing_cgroups: Vec<_> = cgroups
             .iter()
             .map(|(_, cgroup)| *cgroup)
             .filter(|cgroup| cgroup.released.is_none())
             .take(MAX_SEARCHED)
             .collect();
-        // Only the container's own cgroup counts here, because the removal of a nested one can lack its
-        // event.
-        let exists = existing.first().is_some_and(|cgroup| !cgroup.is_nested);
-        self.process =
-            if exists { self.read_process(id, &existing, pod, facts) } else { ProcessState::Unknown };
+        // The container exists as long as its own cgroup does. Nested cgroups prove nothing, because the
+        // event of their removal can be missing.
+        let container_exists = existing_cgroups.first().is_some_and(|cgroup| !cgroup.is_nested);
+        self.process = if container_exists {
+            self.read_process(id, &existing_cgroups, pod, facts)
+        } else {
+            ProcessState::Unknown
+        };
 
-        // What is no longer known of a removed container stays as it was.
+        // Start from the last event, so that a removed container keeps the details that are no longer known.
         let mut event = self.sent.as_ref().map(|sent| ContainerEvent::clone(&sent.event)).unwrap_or_default();
-        let stays_removed = !exists && event.r#type() == Type::Removed;
-        event.set_type(if exists { Type::Updated } else { Type::Removed });
+        let was_removal_sent = !container_exists && event.r#type() == Type::Removed;
+        event.set_type(if container_exists { Type::Updated } else { Type::Removed });
 
         let container = event.container.get_or_insert_default();
         set_names(container, id, &uid, pod);
-        if !stays_removed {
+        if !was_removal_sent {
             set_cgroups(container, &cgroups, tables);
         }
         set_process(container, self.running_process());
@@ -282,10 +297,13 @@ impl TrackedContainer {
         match self.process {
             ProcessState::Unknown => {
                 let Some(process) = facts.find_process(cgroups) else { return ProcessState::Unknown };
-                // Until the container runs, a process in the node's mount namespace belongs to the runtime.
+                // The inode 0 stands for a namespace of the node, or for one that cannot be read.
                 let [mount_namespace, ..] = process.namespaces;
+                let has_own_mounts = mount_namespace != 0;
+                // A process in the node's mount namespace belongs to the runtime, unless the pod's status
+                // shows that the container already runs.
                 let is_of_container =
-                    mount_namespace != 0 || pod.is_some_and(|pod| pod.view().shows_running(id.as_str()));
+                    has_own_mounts || pod.is_some_and(|pod| pod.view().shows_running(id.as_str()));
                 if is_of_container { ProcessState::Running(process) } else { ProcessState::Unknown }
             }
             // An empty cgroup proves no end, because the process can have left it.
@@ -297,8 +315,10 @@ impl TrackedContainer {
         }
     }
 
-    /// Records an event as the last one, and returns it for sending. `None` if neither the event nor the
-    /// labels of the pod have changed.
+    /// Returns an event for sending, and remembers it, unless it repeats the last one that was sent.
+    ///
+    /// The label selectors of watches depend on the pod's labels. So if these have changed, even an equal
+    /// event is sent again.
     fn record_if_new(
         &mut self,
         event: ContainerEvent,
@@ -330,8 +350,11 @@ impl TrackedContainer {
         self.running_process().is_some() && !is_sandbox
     }
 
-    /// Plans another search if the process of an existing container is unknown, and returns its time. `None`
-    /// if no search is needed, one is planned already, or the last one is over.
+    /// Plans another search for the first process of a container that exists, if that process is still
+    /// unknown. The pause doubles with each search, and the searches end when it would exceed [`LAST_RETRY`].
+    ///
+    /// Returns the time of the new search. Returns `None` if no search is needed, one is planned already, or
+    /// the searches have ended.
     fn schedule_retry(&mut self, now: Instant) -> Option<Instant> {
         let event = &self.sent.as_ref()?.event;
         if self.process != ProcessState::Unknown || event.r#type() == Type::Removed {
