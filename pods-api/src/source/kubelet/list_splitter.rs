@@ -30,8 +30,11 @@ impl ListSplitter {
         self.buffer.extend_from_slice(piece);
     }
 
-    /// Returns the next pod, or `None` if it is not complete yet. The pod is a slice of a larger buffer.
+    /// Takes the next pod from the part of a `ListPods` response that has arrived. Returns `None` if more
+    /// bytes are needed. The pod is a slice of a larger buffer.
     pub(super) fn next_pod(&mut self) -> Result<Option<Bytes>, UpstreamError> {
+        // `rest` is the number of bytes of the gRPC message that have not been taken yet. It is known once
+        // the length prefix of the message has arrived.
         if self.rest.is_none() {
             self.rest = self.take_prefix()?;
         }

@@ -34,9 +34,12 @@ pub(super) fn read_or_skip(pod: &Bytes, config: &UpstreamConfig) -> Option<Kubel
 }
 
 impl KubeletPod {
+    /// Decodes a pod that the kubelet has sent, and converts it to the form in which it is served. `served`
+    /// has the pods that clients currently see.
     fn read(pod: &Bytes, served: &Snapshot) -> Result<Self, DecodeError> {
         let pod = served.canonical_pod(pod)?;
         let view = PodView::parse(&pod)?;
+        // For a static pod, note the time when the kubelet first saw it.
         let static_seen: Option<Box<str>> = if view.is_static() {
             Some(view.annotation(CONFIG_SEEN).unwrap_or_default().into())
         } else {

@@ -43,8 +43,10 @@ impl SentKubeletPods {
         is_added && !is_static && !self.unlisted.contains(&pod.uid)
     }
 
-    /// Replaces all pods with those of a list, except the pods in `newer`: they had an event after the list was
-    /// requested, so the list may be older.
+    /// Replaces the recorded pods by those of a list of the kubelet, and returns the update for the store.
+    ///
+    /// The pods in `newer` have had an event since the list was requested, so the list may be outdated for
+    /// them. They are neither changed nor removed.
     pub(super) fn replace(&mut self, listed: &[KubeletPod], newer: &HashSet<PodUid>) -> Update {
         let uids: HashSet<&PodUid> = listed.iter().map(|pod| &pod.uid).collect();
         let is_gone = |uid: &PodUid| !uids.contains(uid) && !newer.contains(uid);
@@ -61,7 +63,7 @@ impl SentKubeletPods {
         if newer.is_empty() {
             Update::Set { source: SourceId::Upstream, pods }
         } else {
-            // A set would remove the pods in `newer`.
+            // `Update::Set` replaces all pods of this source, so it would remove those in `newer`.
             Update::Changes { source: SourceId::Upstream, pods, gone }
         }
     }

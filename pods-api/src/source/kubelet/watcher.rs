@@ -136,7 +136,11 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         }
     }
 
-    /// Connects and handles events until the connection ends. Returns the reason.
+    /// Connects to the kubelet, and sends the store its pods and their changes until the connection ends.
+    /// Returns the reason.
+    ///
+    /// The events of the kubelet's watch do not always show whether a pod still exists. So this also gets
+    /// such pods, and lists all pods from time to time, with one call at a time.
     async fn watch(&mut self) -> Result<Infallible, UpstreamError> {
         let channel = self.connect().await?;
         let (pods, mut watch) = KubeletWatch::open(channel.clone(), &self.config).await?;
@@ -155,6 +159,7 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
                         checks.doubt(doubted, Instant::now());
                     }
                 }
+                // Another part of the server asks for an early list.
                 () = hints.notified() => checks.schedule.list_soon(Instant::now()),
                 () = tokio::time::sleep_until(due.into()), if can_call => {
                     self.start_call(request, channel.clone(), &mut checks);
@@ -167,13 +172,17 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         }
     }
 
-    /// Starts the get or the list that is due, in a task. Leaves out a list while the node is at rest.
+    /// Starts the `GetPod` or `ListPods` call that is due, in a task. Skips a list if nothing has changed
+    /// since the last one.
     fn start_call(&mut self, request: KubeletRequest, channel: Channel, checks: &mut KubeletChecks) {
         let KubeletChecks { doubts, call, schedule } = checks;
         call.started = Instant::now();
+        // This collects the pods that have an event during the call, for which the answer may be outdated.
         call.newer = HashSet::new();
         match request {
             KubeletRequest::Get(uid) => {
+                // The pod may leave the kubelet only some time after its last event, so schedule its next
+                // get.
                 doubts.advance(&uid, call.started);
                 let timeout = self.config.call_timeout;
                 call.task.spawn(async move {
@@ -246,19 +255,22 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         channel
     }
 
-    /// Sends the store the pod of an event, and adds its UID to `newer`.
+    /// Applies an event of the kubelet's watch. Usually sends the pod to the store, adds its UID to `newer`,
+    /// the pods with an event since the last get or list began, and returns `None`.
     ///
-    /// If the event does not show whether the pod exists, sends nothing and returns the UID. The kubelet may
-    /// still list a pod after DELETED, for example that of a finished job. Skips an invalid pod.
+    /// If the event leaves in doubt whether the pod exists, sends nothing and returns the UID, so that the
+    /// caller asks the kubelet. Skips an invalid pod, and returns `None`.
     fn apply_event(&mut self, event: &WatchPodsEvent, newer: &mut HashSet<PodUid>) -> Option<PodUid> {
         let is_added = event.r#type() == EventType::Added;
         let is_modified = event.r#type() == EventType::Modified;
         if !is_added && !is_modified {
+            // Even after DELETED, the kubelet may still list the pod, for example that of a finished job.
             let view = PodView::parse(&event.pod).ok()?;
             return Some(PodUid::from(&*view.uid));
         }
 
         let pod = read_or_skip(&event.pod, &self.config)?;
+        // The kubelet also sends events for a pod that has left its list, until the containers have stopped.
         if !self.sent.is_proven(&pod, is_added) {
             return Some(pod.uid);
         }
@@ -309,8 +321,11 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         tracing::info!(socket = %self.config.socket.display(), pods = self.sent.len(), "connected to the kubelet's Pods API");
     }
 
-    /// Reports that the connection ended, or could not be established.
+    /// Logs that the connection to the kubelet has ended or could not be established, and updates the report.
+    /// If there was a connection, also tells the store.
     fn report_disconnected(&mut self, error: &UpstreamError) {
+        // An absence means that no kubelet serves the Pods API, for example because there is no socket. If a
+        // kubelet has served it before, report a failure instead.
         let has_kubelet_left = error.is_absence() && self.report.had_kubelet(Instant::now());
         let error = if has_kubelet_left { &UpstreamError::Left } else { error };
         let problem = error.to_string();
