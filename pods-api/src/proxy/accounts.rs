@@ -168,8 +168,11 @@ impl Accounts {
         *lock(&self.known) = self.file.load();
     }
 
-    /// Returns the agent that has sent a verified token, and registers it at its first request. `None` if
-    /// its pod is no agent.
+    /// Returns the agent that has sent a verified token. An agent is a pod with the label [`VIEW_LABEL`]. Its
+    /// first request registers it, and later changes of the label have no effect.
+    ///
+    /// Returns `None` if the token's pod is not among `pods` or is no agent, or if the token names no service
+    /// account or cannot be sent in a header.
     ///
     /// `has_all_pods` is false in the standby, whose `pods` are only those that have called.
     ///
@@ -194,7 +197,11 @@ impl Accounts {
                 let view = AgentView::parse(label)?;
                 let new = KnownPod { view, account_uid: claimed.uid.clone(), shared: Arc::default() };
                 known.pods.insert(token.pod.to_string(), new.clone());
-                if has_all_pods || known.pods.len() > super::standby::MAX_CALLERS {
+
+                // Drop the agents that are not among `pods`. In the standby, such an agent may still run and
+                // only has not called yet, so there they stay until there are too many.
+                let has_too_many = known.pods.len() > super::standby::MAX_CALLERS;
+                if has_all_pods || has_too_many {
                     known.keep_only(pods);
                 }
                 self.file.mark_changed();
@@ -203,6 +210,7 @@ impl Accounts {
         };
         let account = known.get_or_add_account(claimed);
 
+        // The annotation and the status of the pod can change between two requests.
         let fields = pod.view();
         shared.set_annotation(ModeAnnotation::parse(fields.annotation(MODE_ANNOTATION).as_deref()));
         shared.detect_restart(pod);
@@ -210,7 +218,7 @@ impl Accounts {
         Ok(Some(Agent {
             uid: token.pod.clone(),
             view,
-            // The pod knows the name better than this server, which can start with the host name.
+            // Take the node's name from the pod, because this server may only know the host name.
             node: text_of(fields.spec, number::SPEC_NODE_NAME).into(),
             account,
             pod: shared,

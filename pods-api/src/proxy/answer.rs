@@ -53,7 +53,11 @@ struct Exchange<'a> {
 type Answer = Result<Response<Body>, KubernetesStatus>;
 
 impl AgentProxy {
-    /// Answers a request. `caller` is the agent as the service knows it.
+    /// Answers one request of an agent, and counts it. `caller` is the same agent, with its access rule and
+    /// its share of the server's limits.
+    ///
+    /// The connection stays open after the response only if the agent is admitted, by an access rule or by an
+    /// RBAC permission, and its share has room for the connection.
     pub(super) async fn answer(
         self: &Arc<Self>,
         api: &KubernetesApi,
@@ -72,6 +76,7 @@ impl AgentProxy {
                 return closing(error_response(&status));
             }
         };
+        // An agent is admitted either by its label or by an access rule. The report shows which.
         agent.pod.has_rule.store(!caller.is_admitted_by_label(), Ordering::Relaxed);
 
         let mut exchange = Exchange {
@@ -89,7 +94,8 @@ impl AgentProxy {
         exchange.count_connection(RequestStage::Received);
         // In a box, so that the connection does not keep the memory while it sends a long response.
         let response = Box::pin(exchange.answer(body)).await.unwrap_or_else(|status| error_response(&status));
-        // The request may have shown the first permission.
+        // Only the connections of admitted agents count in a share. This request may have been the first to
+        // show that the agent has an RBAC permission, so try again.
         exchange.count_connection(RequestStage::Answered);
 
         let stays_open = connection.stays_open() && exchange.is_admitted();
@@ -99,17 +105,25 @@ impl AgentProxy {
 }
 
 impl Exchange<'_> {
-    /// Answers the request from the source that the plan names.
+    /// Answers the request from the cache or from the API server, as the [`Plan`] says.
     ///
-    /// Makes a new plan after the lookup in the cache, and after the API server has failed to answer. Both
-    /// take time, and the lookup also shows what the cache has.
+    /// The loop makes a new plan after each of two steps that bring no answer:
+    ///
+    /// - The lookup, which checks the agent's RBAC permission and finds out what the cache has. It runs at
+    ///   most once, and always before the cache answers.
+    /// - A forwarded request that the API server has failed to answer, if the plan lets the cache stand in.
+    ///
+    /// Both steps take time, in which the state of the cache or of the API server can change.
     async fn answer(&mut self, mut body: Body) -> Answer {
         let route = self.route();
         if let Route::Refuse(status) = route {
+            // A refused request counts against the rate limit, too.
             self.admit()?;
             return Err(status);
         }
-        // The standby keeps no state about its agents.
+
+        // The server learns from requests and answers where this agent should read pods. The standby has no
+        // cache, so it need not learn that.
         let observes = !self.proxy.is_standby();
         if observes {
             self.observe_request(&route).await;
@@ -123,7 +137,8 @@ impl Exchange<'_> {
             let falls_back = has_api_server_failed && plan.fallback != Fallback::Never;
             let source = if falls_back { Source::Cache } else { plan.source };
 
-            // The lookup checks the permissions. The API server does not know those for `/pods`.
+            // A request for `/pods` needs the lookup even if it is forwarded. The API server gets it as a
+            // list of pods, so it would not check the permissions that allow `/pods`.
             let needs_lookup = source == Source::Cache || route == Route::KubeletPods;
             if needs_lookup && lookup.is_none() {
                 lookup = Some(self.look_up(&route).await?);
@@ -138,6 +153,7 @@ impl Exchange<'_> {
             // If the access review has failed, the client gets that error instead of a later one.
             let refusal = lookup.as_ref().and_then(CacheLookup::refusal);
             if source == Source::Nobody {
+                // Neither the cache nor the API server can answer now.
                 self.admit()?;
                 return Err(refusal.unwrap_or_else(needs_server));
             }
@@ -147,6 +163,7 @@ impl Exchange<'_> {
                 }
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(status)) => return Err(refusal.unwrap_or(status)),
+                // The API server is slow or fails, so the next round tries the cache.
                 None => {
                     has_api_server_failed = true;
                     self.place = AnswerPlace::Here;
@@ -155,7 +172,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Describes the request for the plan. `lookup` is `None` before the lookup in the cache.
+    /// Collects the properties of the request that decide whether the cache or the API server answers it.
+    /// `lookup` is `None` until the permission has been checked and the cache has been searched.
     fn read(&self, route: &Route, lookup: Option<&CacheLookup>) -> Read {
         let (subject, scope) = match route {
             Route::Health => (Subject::Health, None),
@@ -164,18 +182,26 @@ impl Exchange<'_> {
             Route::Pods(_, scope) | Route::ForwardForNode(scope) => (Subject::Pods, Some(*scope)),
             _ => (Subject::Other, None),
         };
+        // A get of one pod has the scope `Unlimited`, because that pod can be on any node.
+        let names_pod_in_path = scope == Some(PodScope::Unlimited);
+        let selects_pod_by_name = scope == Some(PodScope::Name);
+        let has_review_failed = lookup.and_then(CacheLookup::refusal).is_some();
+
         Read {
             subject,
             coverage: self.coverage(route, lookup),
             version: self.target.version,
             is_watch: self.target.is_watch,
-            is_by_name: matches!(scope, Some(PodScope::Unlimited | PodScope::Name)),
-            is_get: scope == Some(PodScope::Unlimited) && !self.target.is_watch,
-            is_undecided: lookup.and_then(CacheLookup::refusal).is_some(),
+            is_by_name: names_pod_in_path || selects_pod_by_name,
+            is_get: names_pod_in_path && !self.target.is_watch,
+            is_undecided: has_review_failed,
         }
     }
 
-    /// How well the cache can answer the request. Before the lookup, assumes that it will find the answer.
+    /// Returns how well the cache can answer the request.
+    ///
+    /// `lookup` is `None` until the agent's permission has been checked and the cache has been searched.
+    /// Until then, this assumes that the search will succeed.
     fn coverage(&self, route: &Route, lookup: Option<&CacheLookup>) -> Coverage {
         let found = lookup.map_or(Coverage::Exact, |lookup| lookup.coverage);
         if found == Coverage::Nothing {
@@ -183,14 +209,18 @@ impl Exchange<'_> {
         }
 
         let lacks_pod = |wanted: &Attributes| !self.has_pod(&wanted.namespace, &wanted.name);
-        // Only a caller with the permission may learn whether the pod is on this node.
+        // Who answers a get reveals whether the pod is on this node. So the absence of the pod counts only
+        // after the check of the permission, or if the last RBAC decision has allowed the get.
         let may_know = |wanted: &Attributes| lookup.is_some() || self.agent.had_permission(wanted);
         match route {
             Route::Forward | Route::ForwardForNode(_) => Coverage::Nothing,
+            // The request gets one pod, which is not on this node.
             Route::Pods(wanted, PodScope::Unlimited) if lacks_pod(wanted) && may_know(wanted) => {
                 Coverage::Nothing
             }
+            // The request has a parameter that the cache would ignore.
             Route::Pods(..) | Route::Objects(..) if !self.target.is_understood => Coverage::Approximate,
+            // The request gets one pod, which the agent has just tried to write.
             Route::Pods(_, PodScope::Unlimited) if self.follows_own_write() => Coverage::Outdated,
             _ => found,
         }
@@ -200,6 +230,8 @@ impl Exchange<'_> {
     /// answer instead.
     async fn ask_api_server(&mut self, route: &Route, body: Body, plan: Plan) -> Option<Answer> {
         let api_server = &self.proxy.api_server;
+        // Completes when the cache should answer instead. A slow response starts a health check. With the
+        // fallback `IfUnhealthy`, the request goes on until a check finds the API server not ready.
         let until_too_slow = async {
             sleep(SLOW_RESPONSE).await;
             api_server.suspect();
@@ -212,6 +244,7 @@ impl Exchange<'_> {
             () = until_too_slow, if plan.fallback != Fallback::Never => return None,
         };
 
+        // The verdict is `None` if there is no response.
         let verdict = answer.as_ref().ok().map(|response| Verdict::of(response.status()));
         // An answer of pods-api itself, such as that of a rate limit, is final.
         let was_forwarded = self.place == AnswerPlace::Forwarded;
@@ -219,6 +252,7 @@ impl Exchange<'_> {
             return None;
         }
         if *route == Route::KubeletPods {
+            // `/pods` was forwarded as a list of pods, whose errors the agent would not understand.
             return Some(answer.and_then(require_list));
         }
         Some(answer)
@@ -249,8 +283,10 @@ impl Exchange<'_> {
         Route::of(&self.request, &self.target, context)
     }
 
-    /// Counts the response, and turns a watch into a WebSocket if the client asks for one.
+    /// Counts the request and the bytes of its response, for the metrics and for the agent's account. Turns a
+    /// watch that the cache answers into a WebSocket if the client asks for one.
     fn finish(mut self, response: Response<Body>) -> Response<Body> {
+        // The code that serves cached pods has already counted its requests in the metrics.
         if !self.is_counted {
             self.record_metrics(response.status());
         }
@@ -262,9 +298,9 @@ impl Exchange<'_> {
             move |frame: &Frame<Bytes>| account.count_bytes(place, frame.data_ref().map_or(0, Bytes::len));
         let response = response.map(|body| Body::new(body.inspect_frame(count_bytes)));
 
-        let is_own_watch =
+        let is_watch_of_cache =
             self.target.is_watch && place == AnswerPlace::Here && response.status() == StatusCode::OK;
-        if is_own_watch && upgrade::asks_for_web_socket(self.request.headers()) {
+        if is_watch_of_cache && upgrade::asks_for_web_socket(self.request.headers()) {
             return upgrade::web_socket(&mut self.request, response)
                 .unwrap_or_else(|status| error_response(&status));
         }

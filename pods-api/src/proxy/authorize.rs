@@ -32,10 +32,13 @@ pub(super) enum Authorization {
 }
 
 impl AgentProxy {
-    /// Decides whether the agent has a permission. If the review fails, the last decision can stand in.
+    /// Decides whether the agent has a permission, by a recent decision or by an access review.
+    ///
+    /// If the review fails, for example in an outage, an earlier decision can stand in. A permission is then
+    /// `Kept` instead of `Confirmed`. Without such a decision, the result is `Unknown`.
     ///
     /// # Errors
-    /// The API server rejects the token.
+    /// The API server rejects the token, or has rejected it before a review that fails.
     pub(super) async fn authorize(
         self: &Arc<Self>,
         agent: &Agent,
@@ -48,12 +51,14 @@ impl AgentProxy {
             Err(ReviewError::Failed(reason)) => reason,
         };
 
+        // The review has failed. A token that the API server has rejected earlier stays rejected. Release
+        // 0.2.0 has saved rejections for the whole account instead of for one token.
         let was_rejected =
             agent.is_token_rejected() || lock(&agent.account.permissions).has_saved_rejection();
         if was_rejected {
             return Err(token_rejection());
         }
-        // This server has verified the token itself.
+        // `TOKEN` asks only whether the token is valid, and this server has verified the token itself.
         if *wanted == Attributes::TOKEN {
             return Ok(Authorization::Kept);
         }
@@ -64,9 +69,12 @@ impl AgentProxy {
         }
     }
 
-    /// Starts a review if the `status` of a forwarded read contradicts the saved decision, and waits a moment
-    /// for it. In an outage, only the saved decision is left.
-    pub(super) async fn keep_decision(
+    /// Starts an access review if the `status` of a forwarded read contradicts the stored decision about
+    /// `wanted`, and waits a moment for the review.
+    ///
+    /// The stored decision must stay current even while all reads are forwarded, because in an outage it
+    /// alone decides whether the cache answers.
+    pub(super) async fn recheck_decision(
         self: &Arc<Self>,
         agent: &Agent,
         wanted: &Attributes,
@@ -75,14 +83,19 @@ impl AgentProxy {
         let was_allowed = agent.had_permission(wanted);
         let is_newly_denied = status == StatusCode::FORBIDDEN && was_allowed;
         if is_newly_denied {
+            // The permission may rest on a decision about the whole cluster. Review the one that it rests on.
             let deciding = lock(&agent.account.permissions).deciding(wanted);
             let _ = self.review(agent, &deciding, SLOW_RESPONSE).await;
             return;
         }
 
-        let is_newly_allowed = status.as_u16() < 300 && (!was_allowed || agent.is_token_rejected());
+        // The read has succeeded, although this server would refuse it: no stored decision allows it, or the
+        // token is stored as rejected.
+        let has_succeeded = status.as_u16() < 300;
+        let is_newly_allowed = has_succeeded && (!was_allowed || agent.is_token_rejected());
         if is_newly_allowed {
-            // In a task, because slow reviews must go on. The agent may send no other request before the outage.
+            // The check can take several reviews. It runs in a task, so that it goes on after the timeout:
+            // the agent may send no other request before an outage.
             let proxy = self.clone();
             let agent = agent.clone();
             let wanted = wanted.clone();
@@ -101,6 +114,7 @@ impl AgentProxy {
     ) {
         let reviews = &agent.account.reviews;
         let mut withdrawals = reviews.withdrawals.subscribe();
+        // `Kept` means that the last access review has failed, and an earlier decision has stood in.
         while matches!(last, Authorization::Confirmed | Authorization::Kept) {
             // Check again when the account loses a permission, at the regular time, or to retry a review.
             tokio::select! {
@@ -108,11 +122,13 @@ impl AgentProxy {
                 () = sleep_until(next_renewal(agent)) => {}
                 () = self.api_server.pause(RETRY_DELAY), if last == Authorization::Kept => {}
             }
-            // The API server would reject the old token, which says nothing about the account.
+            // Do not review an expired token. The API server would reject it, which says nothing about the
+            // account.
             if self.has_token_expired(agent) {
                 return;
             }
-            // The watches of an account take turns, but none waits long for another.
+            // The watches of an account check one after the other, so that they need only one connection.
+            // After the timeout, this watch checks without the lock.
             let _turn = tokio::time::timeout(SLOW_RESPONSE, reviews.renewing.lock()).await;
             last = self.authorize(agent, wanted).await.unwrap_or(Authorization::Denied);
         }
@@ -126,27 +142,35 @@ impl AgentProxy {
         by_estimate && (by_node || self.api_server.is_unreachable())
     }
 
-    /// Returns whether the API server allows the request. Sends reviews unless recent decisions allow it.
+    /// Returns whether the API server allows the request. Sends access reviews unless recent decisions allow
+    /// it.
+    ///
+    /// # Errors
+    /// A review fails, or the API server rejects the token.
     async fn check_permission(
         self: &Arc<Self>,
         agent: &Agent,
         wanted: &Attributes,
     ) -> Result<bool, ReviewError> {
+        // First get a decision for each other way to read this resource, so that an outage finds one.
         self.learn(agent, wanted).await?;
 
-        // Another token of the account may have got the decisions. A review also shows that this token is valid.
+        // The decisions belong to the service account, and may have come from another of its tokens. So they
+        // count only if the API server has recently accepted this token, too.
         let is_token_valid = lock(&agent.pod.tokens).was_accepted_within(agent.token, LIFETIME);
         let Some(to_renew) = lock(&agent.account.permissions).to_renew(wanted, is_token_valid) else {
+            // Recent decisions allow the request.
             return Ok(true);
         };
         let mut is_allowed = self.review(agent, &to_renew, self.max_wait(agent, wanted)).await?;
         if !is_allowed && to_renew != *wanted {
-            // The account has lost a broader permission, but may still have this one.
+            // The review was about a broader permission, such as that for all namespaces. The account has
+            // lost that one, but may still have the one that it wants.
             is_allowed = self.review(agent, wanted, self.max_wait(agent, wanted)).await?;
         }
 
         if is_allowed {
-            // A Role in the namespace can allow more.
+            // If a Role has allowed the request, the other reads in its namespace need decisions, too.
             let _ = self.learn(agent, wanted).await;
         }
         Ok(is_allowed)
@@ -172,8 +196,12 @@ impl AgentProxy {
         }
     }
 
-    /// The decision that stands in for a failed review: one within its grace, or else, while the API server
-    /// is unreachable, that for an outage. `None` if no decision holds.
+    /// Returns the earlier decision that stands in for a failed access review: whether it allows the request,
+    /// or `None` if no decision holds.
+    ///
+    /// A denial holds for any time. While the API server is reachable, a permission holds only for a grace
+    /// period. While it is unreachable, a permission holds for any time, and can also follow from a broader
+    /// one.
     async fn last_decision(&self, agent: &Agent, wanted: &Attributes) -> Option<bool> {
         let permissions = || lock(&agent.account.permissions);
         let last_unreachable = self.api_server.availability.borrow().last_unreachable;

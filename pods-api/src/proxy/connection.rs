@@ -57,12 +57,14 @@ impl AgentConnection {
         }
     }
 
-    /// Counts the connection in the caller's share, if there is room and it is not counted yet.
+    /// Counts the connection in the caller's share of connections, unless it is counted already. Does nothing
+    /// if the share has no room, so that the connection closes after the response.
     pub(super) fn count(&self, caller: &Caller, stage: RequestStage) {
         let mut counted = lock(&self.counted);
         let needs_counting = match *counted {
             CountedAs::Nothing => true,
-            // When the next request arrives, the stream has ended.
+            // The connection counts as a forwarded stream, such as a watch, while that response lasts. If a
+            // new request has arrived, the stream has ended.
             CountedAs::Stream { .. } => stage == RequestStage::Received,
             CountedAs::Connection { .. } => false,
         };
@@ -70,6 +72,8 @@ impl AgentConnection {
             return;
         }
 
+        // Agents without an access rule have a second, lower limit, which leaves room for callers with a
+        // rule.
         let mut of_agents = None;
         if caller.is_admitted_by_label() {
             let Ok(taken) = caller.share.take(Resource::AgentConnections) else { return };
@@ -77,6 +81,7 @@ impl AgentConnection {
         }
         let Ok(connection) = caller.share.take(Resource::Connections) else { return };
         *counted = CountedAs::Connection { _taken: (of_agents, connection) };
+        // The server no longer closes this connection to make room for new ones.
         self.identified.set();
     }
 
@@ -97,7 +102,11 @@ impl AgentConnection {
 }
 
 impl AgentSession for AgentConnection {
-    /// Returns the function that answers a request with this token. `None` if the sender is no agent.
+    /// Returns the function that answers a request with this verified token. `None` if the sender is no
+    /// agent, or has no IP address.
+    ///
+    /// # Errors
+    /// The pod has the label of agents, but with an unknown value.
     fn identify<'a>(
         &'a self,
         api: &'a KubernetesApi,
@@ -105,6 +114,7 @@ impl AgentSession for AgentConnection {
         peer: &Peer,
     ) -> Result<Option<AnswerAgent<'a>>, KubernetesStatus> {
         let Some(address) = peer.address else { return Ok(None) };
+        // The standby knows only the pods that have called it.
         let has_all_pods = !self.proxy.is_standby();
         let agent =
             self.proxy.accounts.identify(token, &api.service.store.load(), has_all_pods, address.ip())?;

@@ -78,11 +78,13 @@ impl AccountDirectory {
         lock(&self.label_failure).filter(|failure| !failure.is_harmful()).map(|failure| failure.to_string())
     }
 
-    /// Writes the files, and again when they are outdated or missing. Never returns.
+    /// Writes the directory that agents mount in place of that of their service account: `ca.crt`, and links
+    /// to each pod's own files. Writes it again when it is outdated or damaged. Never returns.
     pub(super) async fn keep_current(&self, api_server: &HealthMonitor, api: &KubernetesApi) {
         let mut names = FileNames::default();
         loop {
             let connector = api_server.connector().await;
+            // The CA certificates of the cluster. Without them, the other files are still written.
             let of_cluster = connector.as_ref().ok().map(|connector| connector.authorities.clone());
             let has_all_pods = api.service.require_ready().is_ok();
             let links = names.of(&api.service.store.load());
@@ -107,8 +109,10 @@ impl AccountDirectory {
         }
     }
 
-    /// Writes the authorities and the links, and labels them for SELinux. Removes other links only if the
-    /// server `has_all_pods`, because an unknown pod may need them.
+    /// Writes `ca.crt` and the `links`, and labels the files for SELinux. `of_cluster` has the CA
+    /// certificates of the cluster, if they are known. A failure to label is only stored for the report.
+    ///
+    /// Removes other links only if the server `has_all_pods`, because an unknown pod may need them.
     async fn update_files(
         &self,
         of_cluster: Option<Arc<str>>,
@@ -129,7 +133,8 @@ impl AccountDirectory {
         Ok(())
     }
 
-    /// Returns when a pod needs a new link, when a file is missing, or after [`CHECK_INTERVAL`].
+    /// Returns when the directory should be written again: a pod needs a link that is not among `linked`, one
+    /// of the standard files is missing, or [`CHECK_INTERVAL`] has passed.
     async fn wait_until_outdated(
         &self,
         api: &KubernetesApi,
@@ -156,6 +161,7 @@ impl AccountDirectory {
                 files_checked_at = Instant::now();
             }
 
+            // Wait until a pod changes, or until the files must be checked again.
             let until_next_check = REPAIR_INTERVAL.saturating_sub(files_checked_at.elapsed());
             let _ = timeout(until_next_check, publications.next()).await;
         }
@@ -169,17 +175,19 @@ fn has_standard_files(directory: &Path) -> bool {
 /// Creates or updates the directory. `own` and `of_cluster` are the CA certificates for `ca.crt`.
 ///
 /// A pod starts as soon as the directory exists, so a new directory gets its name only when it is complete.
+/// After a new server has taken over the state directory, `unless_replaced` skips each change.
 fn write(path: &Path, own: &str, of_cluster: Option<&str>, links: &BTreeSet<String>) -> io::Result<()> {
     if path.exists() {
         fill(path, own, of_cluster, links)?;
-        // If the directory was removed meanwhile, `update_file` has created it for root alone.
+        // If somebody has removed the directory meanwhile, `fill` has created it again, but only for root.
         return unless_replaced(|| fs::set_permissions(path, Permissions::from_mode(0o755)));
     }
 
     let new = path.with_extension("incomplete");
     unless_replaced(|| DirBuilder::new().recursive(true).mode(0o700).create(&new))?;
     fill(&new, own, of_cluster, links)?;
-    // The caller repeats this and reports a failure.
+    // Label the files for SELinux before a pod can see them. The caller labels them again, and reports a
+    // failure.
     let _ = selinux::share_with_containers(&new);
     unless_replaced(|| {
         fs::set_permissions(&new, Permissions::from_mode(0o755))?;

@@ -78,9 +78,11 @@ impl DiscoveryCopies {
         Some(([(header::CONTENT_TYPE, copy.content_type.clone())], shared_body(copy)).into_response())
     }
 
-    /// Keeps a copy of a successful response, unless it is too long or no text. Returns the response.
+    /// Keeps a copy of a successful response to a discovery request, unless it is too long or no text.
+    /// Returns a response with the same content.
     ///
-    /// A new copy also drops those of the accounts for whose UID `is_known` is false.
+    /// `is_known` tells whether the service account with a UID still has an agent on this node. Storing a new
+    /// copy drops the copies of the accounts that have none.
     pub(super) async fn keep(
         &self,
         key: DiscoveryKey,

@@ -30,7 +30,8 @@ impl EventStart<'_> {
         !WITHOUT_OBJECT.iter().any(|kind| self.bytes.starts_with(kind))
     }
 
-    /// The resource version of the object. `None` unless these bytes have all of its digits.
+    /// Returns the resource version of the event's object. The bytes are only the start of the event, so this
+    /// returns `None` if they end before the last digit, or have no valid version.
     pub(super) fn version(self) -> Option<ResourceVersion> {
         let digits = match self.media_type {
             MediaType::Json => {
@@ -39,10 +40,12 @@ impl EventStart<'_> {
                 &rest[..memchr::memchr(b'"', rest)?]
             }
             MediaType::Protobuf => {
-                // WatchEvent {object = 2: RawExtension {raw = 1: the magic number, and Unknown {raw = 2: Pod}}}
+                // The numbers are those of nested fields. WatchEvent.object (2) has RawExtension.raw (1),
+                // which is the magic number and then an Unknown, whose field raw (2) is the pod.
                 let (raw, _) = find_field(self.bytes, &[2, 1])?;
                 let unknown = raw.strip_prefix(b"k8s\0")?;
                 let (digits, length) = find_field(unknown, &[2, POD_METADATA, META_RESOURCE_VERSION])?;
+                // `length` is that of the whole field, so this fails if the digits are cut off.
                 digits.get(..length)?
             }
         };

@@ -59,7 +59,11 @@ struct EventRelay {
     ending: Option<WatchEnding>,
 }
 
-/// Ends a watch when `end` completes, or when it is silent after `duration`. No piece of the new body has two events.
+/// Returns the same watch with a body that this server can end between two events. No piece of the new body
+/// has bytes of two events.
+///
+/// The body ends when `end` completes, which also says whether the client gets a last event with 410. It also
+/// ends if the sender falls silent after `duration`, when it should have ended the watch itself.
 ///
 /// `end` runs in a task, so a client that does not read cannot delay it.
 pub(super) fn ending_with(
@@ -90,8 +94,12 @@ pub(super) fn ending_with(
     Response::from_parts(head, Body::from_stream(pieces))
 }
 
-/// Calls `on_object` at the end of each event that is no bookmark and no error, with its resource version if that can be read.
-/// If the encoding is unknown, calls it for each piece. `watch` must be from [`ending_with`].
+/// Returns the same watch, and calls `on_object` whenever an event with an object has passed, that is, no
+/// bookmark and no error. The argument is the object's resource version, or `None` if that cannot be read.
+///
+/// If the body is compressed or has an unknown encoding, calls `on_object(None)` for each piece.
+///
+/// `watch` must be from [`ending_with`], so that no piece has bytes of two events.
 pub(super) fn inspect_objects(
     watch: Response<Body>,
     on_object: impl Fn(Option<ResourceVersion>) + Send + 'static,
@@ -105,11 +113,13 @@ pub(super) fn inspect_objects(
             on_object(None);
             return;
         };
+        // In protobuf, its length precedes each event.
         let (media_type, prefix_bytes) = match form {
             Form::Protobuf => (MediaType::Protobuf, LENGTH_BYTES),
             _ => (MediaType::Json, 0),
         };
 
+        // An event can come in many pieces. Keep only its start, which has the type and the version.
         let missing_bytes = prefix_bytes + START_BYTES - start.len();
         start.extend_from_slice(&piece[..piece.len().min(missing_bytes)]);
         framing.advance(piece);
@@ -126,7 +136,10 @@ pub(super) fn inspect_objects(
 }
 
 impl EventRelay {
-    /// Returns the next bytes for the client, which belong to one event. `None` at the end of the watch.
+    /// Returns the next bytes for the client, which all belong to one event. `None` at the end of the watch.
+    ///
+    /// The watch ends when the sender ends it, when the sender is silent for too long, or when the task in
+    /// `self.end` asks for that. In the last case, the rest of the current event is passed on first.
     ///
     /// # Errors
     /// The sender fails, or the watch ends inside an event.
@@ -135,25 +148,29 @@ impl EventRelay {
             if let Some(ending) = self.end.try_join_next() {
                 self.ending = Some(ending.map_err(axum::Error::new)?);
             }
-            // A compressed watch shows no boundaries, so it breaks off at once. Its client resumes it after
-            // the error, and then gets 410 if that is due.
-            let can_end = self.framing.is_between_events() || self.framing.form.is_none();
+            // A compressed watch does not show where its events end, so it breaks off at once. Its client
+            // resumes it after the error, and then gets 410 if that is due.
+            let can_end = self.framing.is_between_events() || self.framing.hides_boundaries();
             if self.ending.is_some() && can_end {
                 break;
             }
+
+            // Pass on what is left of the last piece, up to the end of the current event.
             if !self.rest.is_empty() {
                 let bytes_of_event = self.framing.advance(&self.rest);
                 return Ok(Some(self.rest.split_to(bytes_of_event)));
             }
 
-            // Once the watch should be over, the sender may be silent only for the overtime.
+            // Wait for the next piece. Once the watch is due to end, or was asked to, the sender may be
+            // silent only for `OVERTIME`.
             let now = Instant::now();
             let overtime_start = if self.ending.is_some() { now } else { self.due.max(now) };
             tokio::select! {
                 biased;
                 piece = self.pieces.next() => match piece {
                     Some(piece) => self.rest = piece?,
-                    None if self.framing.form.is_none() => return Ok(None),
+                    // The sender has ended the watch. If boundaries are hidden, assume that it was at one.
+                    None if self.framing.hides_boundaries() => return Ok(None),
                     None => break,
                 },
                 Some(ending) = self.end.join_next() => self.ending = Some(ending.map_err(axum::Error::new)?),
@@ -193,16 +210,26 @@ impl EventFraming {
         Self { form, passed: 0, length: 0 }
     }
 
+    /// Whether the ends of events cannot be found, because the body is compressed or has an unknown encoding.
+    fn hides_boundaries(&self) -> bool {
+        self.form.is_none()
+    }
+
     /// Whether no byte of the next event has passed yet.
     fn is_between_events(&self) -> bool {
         self.passed == 0
     }
 
-    /// Passes the bytes that belong to the current event, and returns their number.
+    /// Moves past the next `bytes` of the body, but no further than the end of the current event. Returns how
+    /// many of them belong to that event. An event can span many calls.
     fn advance(&mut self, bytes: &[u8]) -> usize {
+        // The position in `bytes` after the event's last byte. `None` if the event goes on after them.
         let end_of_event = match self.form {
+            // A body in an unknown encoding counts as one endless event.
             None => None,
             Some(Form::Protobuf) => {
+                // The event begins with its length, in big-endian bytes that can be split between calls.
+                // While some of them are missing, `missing_bytes` exceeds `bytes`, whatever the length is.
                 let missing_length_bytes = LENGTH_BYTES.saturating_sub(self.passed);
                 for byte in bytes.iter().take(missing_length_bytes) {
                     self.length = self.length << 8 | usize::from(*byte);
@@ -210,7 +237,7 @@ impl EventFraming {
                 let missing_bytes = LENGTH_BYTES + self.length - self.passed;
                 (missing_bytes <= bytes.len()).then_some(missing_bytes)
             }
-            // JSON escapes the line breaks in strings.
+            // In JSON, a line break ends the event, because those in strings are escaped.
             Some(_) => memchr::memchr(b'\n', bytes).map(|index| index + 1),
         };
 

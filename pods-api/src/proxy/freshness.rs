@@ -21,9 +21,10 @@ const STALE_DELAY: Duration = Duration::from_secs(15);
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 impl AgentProxy {
-    /// Keeps the lists and watches of an agent at the API server, if it has got pods there while the cache gets no changes.
+    /// Records that an agent has got pods from the API server, if these can be newer than the cached ones.
+    /// The agent is then *ahead*: its lists and watches go to the API server until the cache has caught up.
     ///
-    /// `version` is that of a watch event. When an outage begins, a slow agent still reads events that the cache already has.
+    /// `version` is that of a watch event. It is `None` for a list, or if the event's version is unknown.
     pub(super) fn note_pods_from_api_server(
         &self,
         agent: &Agent,
@@ -31,8 +32,13 @@ impl AgentProxy {
         version: Option<ResourceVersion>,
     ) {
         let ClusterFacts { feed, pods_version, .. } = *self.facts.borrow();
+        // While the cache has its own watch at the API server, it gets the same changes as the agent.
+        if feed.is_watching() {
+            return;
+        }
+        // When an outage begins, a slow agent still reads events that the cache already has.
         let is_event_cached = version.is_some_and(|version| version.0 <= pods_version);
-        if feed.is_watching() || is_event_cached {
+        if is_event_cached {
             return;
         }
 
@@ -44,15 +50,22 @@ impl AgentProxy {
                 "an agent may have newer pods than the cache, so it lists at the API server until the cache has caught up"
             );
         }
+
+        // Record which run of the agent's container has seen the pods, because a later run has not.
         let run = pods.get(agent.uid.as_str()).map(|pod| AgentRun::current(pod));
         self.accounts.set_ahead(&agent.pod, Some(run.unwrap_or_default()));
     }
 
-    /// Marks the cache as stale while the API server turns the source away. Whenever the source has caught
-    /// up, marks the cache as usable, and no agent as ahead of it. Never returns.
+    /// Keeps the state of the cache in step with the *source*, which is this server's own watch of pods at
+    /// the API server. Never returns.
+    ///
+    /// If a working API server keeps rejecting the source, marks the cache as stale, so that agents read at
+    /// the API server. When the source has caught up, marks the cache as usable. No agent can then have newer
+    /// pods than the cache, so none counts as ahead of it any longer.
     pub(super) async fn follow_freshness(&self) {
         let mut facts = self.facts.clone();
         loop {
+            // This future never completes, so the `select!` always waits until the source has caught up.
             let become_stale = async {
                 self.until_rejected().await;
                 tracing::warn!("the cache gets no changes, so agents read their pods from the API server");
@@ -72,7 +85,7 @@ impl AgentProxy {
                 self.accounts.set_ahead(&agent, None);
             }
 
-            // Nothing changes until the source loses this watch.
+            // `attempts` counts the watches that have ended. Nothing changes until the current one ends.
             until(&mut facts, |facts| facts.attempts != attempts).await;
         }
     }
@@ -105,10 +118,11 @@ impl AgentProxy {
         }
     }
 
-    /// Returns when a ready API server has turned the source away for [`STALE_DELAY`].
+    /// Returns when a ready API server has rejected this server's own watch of pods for [`STALE_DELAY`], for
+    /// example because a ClusterRole is missing.
     ///
-    /// An API server that starts turns everyone away. So the source must fail once more after a good health
-    /// check.
+    /// An API server that starts rejects everyone. So the delay begins only after a good health check, and
+    /// another attempt to watch must fail after that check.
     async fn until_rejected(&self) {
         let mut facts = self.facts.clone();
         // Two futures wait for the facts at the same time, and each needs a receiver.
@@ -118,12 +132,14 @@ impl AgentProxy {
             let confirm = async {
                 self.api_server.check().await;
                 self.api_server.until_ready_is(true).await;
+                // `attempts` counts the attempts to watch that have ended.
                 let attempts = later_facts.borrow().attempts;
                 let fails_again = until(&mut later_facts, |facts| facts.attempts != attempts);
                 tokio::join!(sleep(STALE_DELAY), fails_again);
             };
             tokio::select! {
                 biased;
+                // If the rejection ends before it is confirmed, begin again.
                 () = until(&mut facts, |facts| facts.feed != PodFeed::Rejected) => {}
                 () = confirm => return,
             }

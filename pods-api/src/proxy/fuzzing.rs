@@ -13,7 +13,7 @@ use crate::apiserver::{Event, MediaType, WatchEvent, read_event};
 use crate::pod::Revision;
 
 /// Routes a request, and checks that it gets past no access rule, and is forwarded with only the verified
-/// token. Its lines are the method, the target, and headers.
+/// token. The lines of `text` are the method, the URL, and then the headers.
 pub fn route_request(text: &str) {
     let mut lines = text.lines();
     let Some(method) = lines.next() else { return };
@@ -33,11 +33,14 @@ pub fn route_request(text: &str) {
             &target,
             RouteContext { view, node: &"n1".into(), has_rule, has_pod: &|_, _| true },
         );
+        // `ByRule` serves pods without an RBAC check, so only an agent with an access rule may get it.
         assert!(has_rule || route != Route::ByRule, "pods are served without a review");
+        // For an agent with a rule, a request for pods must be answered by that rule, or be refused.
         let is_kept_here = matches!(route, Route::ByRule | Route::Refuse(_));
         assert!(!has_rule || is_kept_here || target.path.resource != "pods", "pods get past an access rule");
     }
 
+    // Forwarding must keep the path, and pass on no identity but the verified token.
     let url = target.forwarded_url(request.uri(), Some(&"n1".into()));
     assert!(url.is_none_or(|url| url.path() == request.uri().path()));
     let token = HeaderValue::from_static("Bearer verified");
@@ -46,7 +49,8 @@ pub fn route_request(text: &str) {
     assert!(!forwarded.headers().keys().any(|name| name == "host" || name.as_str().starts_with("x-remote-")));
 }
 
-/// Reads the version of the first event, and applies each line as an event of a watch.
+/// Checks that the first half of `text`, as a watch event, has the same resource version as the whole or
+/// none. Then applies each line as an event to a cache of namespaces, which must not panic.
 pub fn apply_events(text: &[u8]) {
     for media_type in [MediaType::Json, MediaType::Protobuf] {
         let whole = EventStart { media_type, bytes: text }.version();
@@ -60,6 +64,7 @@ pub fn apply_events(text: &[u8]) {
             read_event(MediaType::Json, &line.to_vec().into())
             && let Ok(object) = decode(&object, &imbl::OrdMap::new())
         {
+            // The length of the line chooses the kind of event, so that the fuzzer reaches both.
             cache.apply(if line.len() % 2 == 0 { Event::Changed(object) } else { Event::Deleted(object) });
         }
     }

@@ -92,7 +92,8 @@ impl HostAliases {
         aliases(pods).filter_map(failure_of).collect()
     }
 
-    /// Checks the aliases regularly, once the server is ready. Never returns.
+    /// Checks regularly that the address which agents have for [`NAME`] in their `hostAliases` leads to this
+    /// server, and stores the failures for the report. Begins once the server is ready. Never returns.
     pub(super) async fn keep_checked(&self, store: &PodStore) {
         while !store.readiness().is_ready() {
             sleep(SHORT_INTERVAL).await;

@@ -94,7 +94,10 @@ pub(crate) struct AgentProxy {
 }
 
 impl AgentProxy {
-    /// `authority` is the certificate that clients must trust, as PEM.
+    /// Creates the proxy with empty caches. `start` restores them from `state_directory`.
+    ///
+    /// `facts` is what the watch of this node's pods has learned from the API server. `authority` is the CA
+    /// certificate that clients must trust, as PEM.
     pub(crate) fn new(
         api_server: Arc<HealthMonitor>,
         (node_name, facts): (NodeName, watch::Receiver<ClusterFacts>),
@@ -121,6 +124,7 @@ impl AgentProxy {
 
     /// Does the work in the background until `stop` completes. Then ends all watches, and saves a last time.
     async fn run(self: Arc<Self>, api: Arc<KubernetesApi>, stop: impl Future<Output = ()>) {
+        // Only `stop` ends this `select!`, because the other futures never complete.
         let follow = async {
             tokio::select! {
                 () = stop => {}
@@ -135,6 +139,8 @@ impl AgentProxy {
             self.stopped.cancel();
             self.is_saving_over.send_replace(true);
         };
+
+        // Each `keep_saved` saves its changes until `is_saving_over` is set, and then once more.
         let save = async {
             // `finish_saving` waits until this receiver is dropped.
             let _saving = self.is_saving_over.subscribe();

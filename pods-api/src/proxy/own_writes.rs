@@ -60,9 +60,12 @@ pub(super) enum WriteEffect {
 }
 
 impl OwnWrites {
-    /// Adds a write, in place of an earlier one to the same object. If the new write awaits no effect, it
-    /// goes on to await that of the earlier one.
+    /// Records a write of the agent, in place of an earlier one to the same object.
+    ///
+    /// `awaited` is the effect of a write that the cache does not show yet. If the new write has none, for
+    /// example because its response has not arrived, it takes over that of the earlier write.
     pub(super) fn add(&mut self, mut write: OwnWrite) {
+        // No object has such a name, so the write cannot succeed.
         if write.name.len() > MAX_NAME_BYTES || write.namespace.len() > MAX_NAME_BYTES {
             return;
         }
@@ -78,6 +81,8 @@ impl OwnWrites {
         {
             write.awaited = earlier.awaited;
         }
+
+        // Evict the oldest write if there are too many.
         if self.0.len() >= MAX_WRITES {
             self.0.pop_front();
         }
@@ -115,27 +120,32 @@ impl OwnWrite {
 }
 
 impl WriteEffect {
-    /// Concludes the effect from the object in the response to a write.
+    /// Returns how the cache will show a successful write to a pod, the Node or a namespace. `object` is the
+    /// body of the API server's response to that write.
     pub(super) fn of(target: &RequestTarget, object: &Value) -> Self {
         if target.path.subresource == "eviction" {
             return Self::Evicted;
         }
         let metadata = &object["metadata"];
+        // A response without a UID, such as a Status, does not have the written object.
         let Some(uid) = metadata["uid"].as_str() else { return Self::Unknown };
 
         if target.path.resource == "pods" {
+            // The API server removes a deleted pod once it has no grace period and no finalizers.
             let is_gone = metadata["deletionGracePeriodSeconds"] == 0 && metadata["finalizers"].is_null();
             if is_gone {
                 return Self::Gone(uid.to_owned());
             }
+            // Cached pods have other resource versions than the API server's, so their content is compared.
             let has_status = target.path.subresource == "status";
             return Self::Content { digest: digest(object, has_status), has_status };
         }
 
-        // The object is a Node or a namespace.
+        // The object is a Node or a namespace. These are cached with the API server's resource versions.
         let Some(version) = metadata["resourceVersion"].as_str().and_then(|text| text.parse().ok()) else {
             return Self::Unknown;
         };
+        // The API server removes a deleted object with its last finalizer. A namespace has some in its spec.
         let is_removed = metadata["deletionTimestamp"].is_string()
             && metadata["finalizers"].is_null()
             && object["spec"]["finalizers"].is_null();
@@ -155,10 +165,13 @@ impl WriteEffect {
     }
 }
 
-/// Reads the object in a response, as JSON or protobuf. Of other kinds than pods, protobuf gives only the metadata.
+/// Reads the object in a response of the API server, which is JSON or protobuf. In protobuf, reads a whole
+/// pod, but only the metadata of a Node or a namespace. `None` if the body is invalid, or is protobuf of
+/// another kind.
 pub(super) fn read_object(body: &[u8]) -> Option<Value> {
     let Some(envelope) = body.strip_prefix(b"k8s\0") else { return serde_json::from_slice(body).ok() };
-    // Unknown {typeMeta = 1: TypeMeta {kind = 2}, raw = 2}
+    // The envelope is the message Unknown. Its field 1 is a TypeMeta, with the kind in field 2. Its own field
+    // 2 is the object. If a field is repeated, the last value counts.
     let type_meta = values_of(envelope, 1).last()?;
     let kind = values_of(type_meta, 2).last()?;
     let object = values_of(envelope, 2).last()?;
@@ -175,13 +188,17 @@ pub(super) fn read_object(body: &[u8]) -> Option<Value> {
     }
 }
 
-/// A digest of what agents write in a pod. The generation stands for the spec. With `has_status`, it includes
-/// the conditions that are not the kubelet's.
+/// Returns a digest of the parts of a pod that agents write. If a cached pod has the same digest as the
+/// response to a write, the cache has that write.
+///
+/// `has_status` says that the write was to the status. The digest then includes the conditions that are not
+/// the kubelet's.
 fn digest(pod: &Value, has_status: bool) -> u64 {
     let mut hasher = DefaultHasher::new();
     for field in ["labels", "annotations", "finalizers", "ownerReferences", "deletionTimestamp"] {
         pod["metadata"][field].hash(&mut hasher);
     }
+    // The generation stands for the spec, whose changes increase it.
     pod["metadata"]["generation"].as_u64().unwrap_or_default().hash(&mut hasher);
 
     let mut other_conditions = Vec::new();

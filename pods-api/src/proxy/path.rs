@@ -35,10 +35,12 @@ struct ResourceSegments<'a> {
 }
 
 impl ApiPath {
-    /// Decodes and splits the path of a URL.
+    /// Decodes the path of a URL, and splits it into resource, namespace, name and subresource, as the API
+    /// server does.
     ///
     /// # Errors
-    /// The path could lead out of the API server's base path.
+    /// The path is not absolute or has a segment `.` or `..`, so it could lead out of the API server's base
+    /// path.
     pub(super) fn parse(encoded: &str) -> Result<Self, KubernetesStatus> {
         let decoded = percent_decode_str(encoded).decode_utf8_lossy();
         let text = decoded.trim_matches('/');
@@ -102,6 +104,8 @@ impl ApiPath {
 }
 
 impl<'a> ResourceSegments<'a> {
+    /// Reads the segments of a path such as `apis/apps/v1/watch/namespaces/default/deployments/web`. The
+    /// segment `watch`, which is the deprecated way to ask for a watch, and the namespace are optional.
     fn of(segments: &'a [&'a str]) -> Self {
         let (group, after_version) = match segments {
             ["api", _version, rest @ ..] => ("", rest),
@@ -113,7 +117,7 @@ impl<'a> ResourceSegments<'a> {
             rest => (false, rest),
         };
         let (namespace, rest) = match after_watch {
-            // The resource is the namespace itself.
+            // The path is about a namespace itself or one of its subresources, not about an object in it.
             ["namespaces", _] | ["namespaces", _, "status" | "finalize", ..] => (None, after_watch),
             ["namespaces", namespace, rest @ ..] => (Some(*namespace), rest),
             _ => (None, after_watch),
@@ -134,21 +138,25 @@ impl<'a> ResourceSegments<'a> {
     }
 }
 
-/// Whether a path has a form that clients send. `segments` are those of `decoded` without its outer slashes,
-/// and `parts` is what they say.
+/// Whether a path has a form that clients send. The API server, or a proxy before it, may read any other form
+/// differently than this server does.
+///
+/// `segments` are those of `decoded` without its outer slashes, and `parts` is what they name.
 fn is_regular(decoded: &str, segments: &[&str], parts: &ResourceSegments<'_>) -> bool {
-    // What follows `proxy` is for another server, so it can have any form.
+    // What follows the subresource `proxy` is for another server, so it can have any form.
     let proxied = parts.subresource().strip_prefix(&["proxy"]);
     let own_segments = &segments[..segments.len() - proxied.map_or(0, <[_]>::len)];
+    // An empty segment comes from repeated slashes, and a `%` is left if the path was encoded twice.
     let odd_segments = own_segments.iter().filter(|it| it.is_empty() || it.contains('%')).count();
 
-    // Two forms have one empty segment: the root, and an empty namespace before a collection, which means all
-    // namespaces.
+    // Two usual forms have exactly one empty segment: `/`, and a list for all namespaces in the form
+    // `/api/v1/namespaces//pods`.
     let is_root = segments == [""];
     let is_for_all_namespaces = parts.namespace == Some("") && parts.rest.len() == 1;
     let expected_odd_segments = usize::from(is_root || is_for_all_namespaces);
 
     let repeats_outer_slash = decoded.starts_with("//") || (decoded.ends_with("//") && proxied.is_none());
+    // The core group has only the version v1. In `/api/v1/proxy/...`, `proxy` is a verb, not a resource.
     let is_unusual_in_core_group = match segments {
         ["api", version, _, ..] => *version != "v1" || parts.resource() == "proxy",
         _ => false,

@@ -61,10 +61,11 @@ impl Permissions {
         self.decisions.get(&wanted.key()).map(|known| known.is_allowed)
     }
 
-    /// Returns a read of the same resource that has no decision yet. `None` if all have one.
+    /// Returns the next read of the resource of `wanted` that has no stored decision, or `None` if all have
+    /// one. The caller reviews that read and calls again, so that an outage later finds a decision for each.
     ///
-    /// These are the reads in the whole cluster. If the permission comes from a Role, they are also the reads
-    /// in its namespace.
+    /// These reads are get, list and watch in the whole cluster. If a Role allows `wanted`, they are also the
+    /// same three in its namespace.
     pub(super) fn to_learn(&self, wanted: &Attributes) -> Option<Attributes> {
         // The review of a token is about no resource.
         if wanted.resource.is_empty() {
@@ -79,70 +80,86 @@ impl Permissions {
             })
         };
 
+        // For a subresource, they are the list of the resource, and the same verb on that subresource.
         let mut reads = if wanted.subresource.is_empty() {
             reads_in("").to_vec()
         } else {
             vec![wanted.of_everything(), wanted.broad()]
         };
-        let is_from_role = !wanted.namespace.is_empty()
-            && self.last(&wanted.broad()) == Some(false)
-            && self.last(wanted) == Some(true);
+
+        let is_denied_in_cluster = || self.last(&wanted.broad()) == Some(false);
+        let is_allowed = || self.last(wanted) == Some(true);
+        let is_from_role = !wanted.namespace.is_empty() && is_denied_in_cluster() && is_allowed();
         if is_from_role {
             reads.extend(reads_in(&wanted.namespace));
         }
         reads.into_iter().find(|read| self.last(read).is_none())
     }
 
-    /// The one review that a request needs. `None` if recent decisions allow it. A denial is never reused, so that a new
-    /// role works at once.
+    /// Returns the one access review that a request for `wanted` needs, or `None` if recent decisions allow
+    /// it. A denial is never reused, so that a new role works at once. Neither is any decision unless
+    /// `is_token_valid`, which says that the API server has recently accepted the request's token.
     ///
-    /// The broad decision serves for a get only together with that about a list. So a series of gets begins with a review
-    /// of its own pod, the next two renew one of these each, and the others need none.
+    /// Suppose that an account may get and list pods in the whole cluster, and gets one pod after another.
+    /// The first get needs a review of its own pod. The second renews the permission to list all pods, and
+    /// the third that to get any pod. While those two are recent, further gets need no review.
     pub(super) fn to_renew(&self, wanted: &Attributes, is_token_valid: bool) -> Option<Attributes> {
         let is_recent_grant = |decision: &AccessDecision| {
             is_token_valid && decision.is_allowed && decision.asked.is_some_and(|at| at.elapsed() < LIFETIME)
         };
-        let is_renewed =
+        let is_recently_allowed =
             |attributes: &Attributes| self.decisions.get(&attributes.key()).is_some_and(is_recent_grant);
-        if is_renewed(wanted) {
+        if is_recently_allowed(wanted) {
             return None;
         }
+        // Unless the account may read all objects anyway, an authorizer can deny a single one.
         if !self.reads_all(wanted) {
             return Some(wanted.clone());
         }
 
-        // The account can read every object, so these two decisions together serve for every name.
+        // Two decisions together serve for every name. `broad` is the same verb in the whole cluster.
+        // `everything` is the read that returns all objects at once, which is a list for a get.
         let broad = wanted.broad();
         let everything = wanted.of_everything();
-        if is_renewed(&everything) {
-            return if is_renewed(&broad) { None } else { Some(broad) };
+        if is_recently_allowed(&everything) {
+            return if is_recently_allowed(&broad) { None } else { Some(broad) };
         }
         // For a list or a watch, the two are the same, so one review renews both.
         if everything == broad {
             return Some(everything);
         }
+
+        // A single get is reviewed as it is. If a get was allowed a moment ago, more are likely to follow, so
+        // begin to renew the two decisions that serve for all of them.
         let continues_series =
             self.decisions.values().any(|decision| decision.has_verb_of(wanted) && is_recent_grant(decision));
         if continues_series { Some(everything) } else { Some(wanted.clone()) }
     }
 
-    /// Stores a decision, which also shows that the token works. Returns whether there is something new to save.
+    /// Stores the result of an access review that began at `asked`, and drops the decisions that it calls
+    /// into question. Returns whether there is something new to save.
     pub(super) fn record(&mut self, wanted: &Attributes, is_allowed: bool, asked: Instant) -> bool {
+        // Any decision shows that the API server accepts the token.
         let is_token_new = self.insert(&Attributes::TOKEN, true, asked);
 
         let grants_resource = |known: &AccessDecision| known.is_allowed && known.resource == wanted.resource;
         let is_first_grant = is_allowed && !self.decisions.values().any(grants_resource);
+        // The request is denied, although the stored decision that counts for it has allowed it.
         let is_withdrawal = !is_allowed && self.last(&self.deciding(wanted)) == Some(true);
         let mut is_restriction_new = false;
         if is_first_grant {
-            // The role is new, and can have the other verbs, too. Their old denials must be reviewed again.
+            // The account has its first permission for this resource. The new role can allow the other verbs,
+            // too. So drop the denials for the whole cluster, which are then reviewed again.
             for key in broad_keys(wanted.resource) {
                 self.decisions.remove(&key);
             }
         } else if is_withdrawal {
-            // If one permission is gone, an outage must not bring back the others.
+            // The account may have lost a whole role. Drop all its permissions for this resource, so that
+            // none of them serves in an outage.
             self.decisions.retain(|_, known| !grants_resource(known));
         } else if !is_allowed && self.is_allowed_in_general(wanted) {
+            // The verb is allowed in the cluster or the namespace, but an authorizer denies this request. So
+            // in an outage, the general permission must not serve for requests without a decision.
             is_restriction_new = self.restricted.insert(wanted.resource.to_owned());
         }
 

@@ -197,7 +197,8 @@ impl Plan {
     }
 }
 
-/// Chooses the source that is asked first, and when the cache answers in place of the API server.
+/// Chooses whether the cache or the API server is asked first, and in which cases the cache answers after the
+/// API server has failed. If both can answer, the cache does, unless there is a reason to forward.
 pub(super) fn decide(read: Read, agent: AgentState, cluster: ClusterState) -> Plan {
     if let Some((source, reason)) = only_source(read, agent, cluster) {
         return Plan::without_fallback(source, reason);
@@ -205,39 +206,53 @@ pub(super) fn decide(read: Read, agent: AgentState, cluster: ClusterState) -> Pl
 
     let reason_to_forward = reason_for_api_server(read, agent, cluster);
     if let Some(reason) = reason_to_forward {
+        // Suppose that a watch resumes from a resource version of the API server. The cache could only answer
+        // with 410. After a short failure, the client should rather retry, which needs no list. In an outage,
+        // the 410 is useful: the client lists again, and the cache answers.
         if read.version == Version::ApiServerHistory {
-            // After a short failure, the client resumes without a list. In an outage, 410 brings it to the cache.
             let fallback = if cluster.is_outage { Fallback::IfUnhealthy } else { Fallback::Never };
             return Plan::api_server_first(fallback, reason);
         }
+
+        // Any other read is forwarded only to a healthy API server.
         let is_available = cluster.health == Health::Ready && !cluster.is_outage;
         if is_available {
-            // Rule 2 allows any fallback if no watch follows, or if the cache will answer that watch.
-            let may_fall_back = read.subject == Subject::KubeletPods || reason == Reason::Version;
+            // A list from the cache has a version that only the cache can watch (rule 2). So the cache may
+            // stand in for a healthy API server only if no watch follows, as after `/pods`, or if it will
+            // answer that watch, too. It will if the API server's version was the only reason to forward.
+            let is_never_watched = read.subject == Subject::KubeletPods;
+            let is_forwarded_only_for_version = reason == Reason::Version;
+            let may_fall_back = is_never_watched || is_forwarded_only_for_version;
             let fallback = if may_fall_back { Fallback::IfUnanswered } else { Fallback::IfUnhealthy };
             return Plan::api_server_first(fallback, reason);
         }
     }
 
+    // If the cache lacks something recent, such as the agent's own write, it is only the fallback.
     if read.coverage == Coverage::Outdated && cluster.health != Health::Unreachable {
         return Plan::api_server_first(Fallback::IfUnanswered, Reason::Coverage);
     }
+
+    // If there was a reason to forward, only the bad health of the API server has prevented it.
     let reason = if reason_to_forward.is_some() { Reason::Unhealthy } else { Reason::Mode };
     Plan::without_fallback(Source::Cache, reason)
 }
 
-/// Returns the source, and the reason for it, if there is no choice. `None` if both the cache and the API
+/// Returns who must answer a read, and why, if there is no choice. `None` if both the cache and the API
 /// server can answer.
 fn only_source(read: Read, agent: AgentState, cluster: ClusterState) -> Option<(Source, Reason)> {
     let has_cache = cluster.cache != CacheState::Missing;
     match read.subject {
+        // The request is about the health of this process, which counts as part of the cache.
         Subject::Health => return Some((Source::Cache, Reason::Coverage)),
+        // An access rule of pods-api limits which pods the agent sees. The API server would not apply it.
         Subject::RuledPods if has_cache => return Some((Source::Cache, Reason::AccessRule)),
         Subject::RuledPods => return Some((Source::Nobody, Reason::NoCache)),
         Subject::Pods | Subject::KubeletPods | Subject::Other => {}
     }
 
-    // The cache must not answer without a decision about the permission.
+    // The access review has failed, so the cache must not answer. The API server checks the permission
+    // itself, but it cannot continue from a resource version of the cache.
     if read.is_undecided {
         let can_forward = cluster.health != Health::Unreachable && read.version != Version::CacheHistory;
         let source = if can_forward { Source::ApiServer } else { Source::Nobody };
@@ -249,6 +264,9 @@ fn only_source(read: Read, agent: AgentState, cluster: ClusterState) -> Option<(
     if read.coverage == Coverage::Nothing {
         return Some((Source::ApiServer, Reason::Coverage));
     }
+
+    // If the agent may have got newer pods from the API server, a list or a watch from the cache would take
+    // it back in time (rule 3).
     let is_about_pods = matches!(read.subject, Subject::Pods | Subject::KubeletPods);
     if is_about_pods && agent.may_be_ahead(read) && read.must_not_go_back() {
         return Some((Source::ApiServer, Reason::Ahead));
@@ -271,22 +289,33 @@ fn reason_for_api_server(read: Read, agent: AgentState, cluster: ClusterState) -
     }
 }
 
-/// Whether a read of pods goes to the API server because its resource version is from there.
+/// Whether a read of pods should go to the API server because its resource version is from there. The cache
+/// has other versions, so it answers with 410 if a read needs the changes since such a version.
 fn continues_at_api_server(read: Read, agent: AgentState) -> bool {
     let needs_history = match read.version {
         Version::Any | Version::CacheHistory => return false,
+        // The read only needs a state that is not older than its version.
         Version::ApiServer => false,
+        // The read resumes a watch, or needs the state at exactly its version.
         Version::ApiServerHistory => true,
     };
+    // A read of one pod continues where the agent has got that pod.
     if read.is_by_name {
         return true;
     }
     if read.is_watch {
-        // Other watches get 410, which brings an informer back to the cache.
+        // A watch goes there only to continue a list that the API server has answered. The cache answers any
+        // other resumed watch with 410, which makes an informer list again and return to the cache.
         return needs_history && agent.continues_list;
     }
-    // After that 410, the informer lists with its last version, and the cache must answer.
-    needs_history || !agent.is_recalled
+
+    // The read is a list. Only the API server has the state at exactly one of its versions.
+    if needs_history {
+        return true;
+    }
+    // `is_recalled` says that the cache has just sent such a 410. The informer then lists with its last
+    // version, which is still the API server's, and the cache must answer that list.
+    !agent.is_recalled
 }
 
 #[cfg(test)]

@@ -34,13 +34,17 @@ impl AgentProxy {
             .collect()
     }
 
-    /// Returns the check `agents`: a description of the accounts and the pods, and then the problems. The
-    /// check is degraded if there is a problem.
+    /// Returns the check `agents` of `pods-api doctor`: a description of the service accounts and the pods of
+    /// agents, and then the problems. The check is degraded if there is a problem.
     pub(crate) fn check(&self, pods: &Snapshot) -> ReadinessCheck {
         let mut accounts = self.accounts.all();
         accounts.sort_by(|one, other| one.name.cmp(&other.name));
+
+        // These pods have the label, but have never called. That is a problem only if they were not injected.
         let (not_injected, silent): (Vec<_>, Vec<_>) =
             self.unmoved(pods).partition(|pod| pod.lacks_injection);
+        // At the host alias of these pods, this server was not reached. That is no problem if the node has no
+        // route to the alias, because the pods can still have one.
         let (broken_aliases, unchecked_aliases): (Vec<_>, Vec<_>) =
             self.host_aliases.failures(pods).into_iter().partition(AliasFailure::is_problem);
 
@@ -91,7 +95,8 @@ impl AgentProxy {
         ))
     }
 
-    /// Describes where an agent would get a list of pods now, and why.
+    /// Returns the line of `pods-api doctor` that says where an agent would get a list of pods now, and why:
+    /// from the cache, or from the API server (pass-through). Adds advice if its settings look wrong.
     fn describe_mode(&self, pod: &Record, agent: &AgentPod) -> String {
         let subject = if agent.has_rule.load(Ordering::Relaxed) { Subject::RuledPods } else { Subject::Pods };
         let plan = self.plan(Read { subject, ..Read::LIST }, agent);
@@ -130,7 +135,8 @@ impl AgentProxy {
 }
 
 impl UnmovedPod {
-    /// Finds the likely reason why a pod has not called. `None` if it has finished, or lacks the label.
+    /// Describes a pod that has the label of agents but has never called this server, with the likely reason.
+    /// `None` if it has finished, or lacks the label.
     fn of(pod: &Record) -> Option<Self> {
         let label = pod.labels().get(VIEW_LABEL)?;
         let view = pod.view();
@@ -139,6 +145,7 @@ impl UnmovedPod {
         }
 
         let is_running = view.phase == "Running";
+        // The injection is the change of the spec that points a pod's client at pods-api.
         let lacks_injection = is_running && !view.is_static() && Injection::of(view.spec).is_none();
         let advice = if AgentView::parse(label).is_err() {
             "set the label to node or cluster"

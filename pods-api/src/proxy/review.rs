@@ -90,10 +90,11 @@ impl AgentProxy {
         timeout_at(started_at + max_wait, result).await.unwrap_or_else(|_| Err(too_slow()))
     }
 
-    /// Returns the review that is under way for this token and these attributes, or starts one.
+    /// Returns the access review that is under way for this token and these attributes, or starts one in a
+    /// task.
     ///
     /// # Errors
-    /// The account must not start another review now.
+    /// The account has too many reviews under way, or one is slow after an earlier one has failed.
     fn join_or_start_review(
         self: &Arc<Self>,
         agent: &Agent,
@@ -109,21 +110,25 @@ impl AgentProxy {
         if pending.len() >= MAX_PENDING {
             return Err(failed("this account waits for too many decisions"));
         }
-        // After a failure, one review that waits in a queue is enough to show when the API server has recovered.
+        // `pause` is set from a failed review until the API server answers again. If a review is slow in that
+        // time, it probably waits in a queue of the API server. That one review is enough to show when the
+        // API server has recovered.
         let has_queued_review = pending.values().any(|review| review.started_at.elapsed() >= SLOW_RESPONSE);
         if has_queued_review && lock(&reviews.pause).is_some() {
             return Err(too_slow());
         }
 
         let task = tokio::spawn(self.clone().run_review(agent.clone(), wanted.clone()));
+        // If the task panics or is cancelled, the review counts as failed.
         let result = task.map(|ended| ended.map_err(failed)?).boxed().shared();
         let review = PendingReview { result, started_at: Instant::now() };
         pending.insert(key, review.clone());
         Ok(review)
     }
 
-    /// Asks the API server, and stores its decision and its verdict about the token. Notifies the account's
-    /// watches if it has lost a permission or a token.
+    /// Runs an access review, and returns whether the API server allows the request. Stores that decision,
+    /// and whether the API server accepts the token. If the account has lost a permission or a token,
+    /// notifies its open watches, which then check their own permissions.
     async fn run_review(self: Arc<Self>, agent: Agent, wanted: Attributes) -> Result<bool, ReviewError> {
         let account = &agent.account;
         let asked = Instant::now();
@@ -139,6 +144,7 @@ impl AgentProxy {
             }
             Err(ReviewError::TokenRejected) => true,
             Err(ReviewError::Failed(reason)) => {
+                // Nothing was decided. Store only the reason, for the report.
                 *lock(&account.reviews.problem) = Some((reason.clone(), Instant::now()));
                 return result;
             }
@@ -156,7 +162,8 @@ impl AgentProxy {
         result
     }
 
-    /// Asks whether the API server allows a request.
+    /// Returns whether the API server allows a request. `had_permission` is whether the stored decision
+    /// allows it.
     ///
     /// An API server that has just started denies everything. So an answer that takes a permission away
     /// counts only if the API server repeats it after a health check.
@@ -182,9 +189,12 @@ impl AgentProxy {
         self.ask(agent, wanted).await
     }
 
-    /// Sends a review of any kind. Returns the status of the response, and the member `status` of its body.
+    /// Sends an access review or a rules review of an agent. Returns the HTTP status of the response, and the
+    /// member `status` of its body, which is null if the body has none.
     ///
-    /// If the API server is slow, throttles the review or fails it, pauses the reviews of the account.
+    /// # Errors
+    /// The API server rejects the token, or does not answer. If it times out, throttles the review or fails
+    /// it, the reviews of the account pause for a while, and fail without being sent.
     pub(super) async fn send_review(
         &self,
         agent: &Agent,
@@ -217,14 +227,17 @@ impl AgentProxy {
             return Err(failed(format!("the API server answers {}", head.status)));
         }
 
-        // An answer resets the backoff, unless another review has started a pause in the meantime.
+        // The API server answers again, so remove a pause that is over, and its backoff with it. A pause that
+        // is not over was started by another review in the meantime, and stays.
         lock(&reviews.pause).take_if(|pause| pause.until <= Instant::now());
         let review: Value = serde_json::from_slice(&body).unwrap_or_default();
         Ok((head.status, review.get("status").cloned().unwrap_or_default()))
     }
 
-    /// Starts or extends the pause of an account, because the review that was sent at `sent_at` has failed.
-    /// While the API server is unreachable, does so only if the response has asked for a delay.
+    /// Stops the reviews of an account for a while, because the one that was sent at `sent_at` has failed.
+    /// `requested_delay` is the `Retry-After` of the response. Repeated failures lengthen the pause.
+    ///
+    /// While the API server is unreachable, pauses only if the response has asked for a delay.
     fn pause_reviews(&self, reviews: &AccessReviews, sent_at: Instant, requested_delay: Option<Duration>) {
         if requested_delay.is_none() && self.api_server.is_unreachable() {
             return;
@@ -232,7 +245,9 @@ impl AgentProxy {
         let mut current = lock(&reviews.pause);
         let pause =
             current.get_or_insert_with(|| ReviewPause { until: sent_at, backoff: Backoff::default() });
-        // Reviews that were under way together advance the backoff once.
+
+        // Reviews that were under way together should advance the backoff only once. The first of them to
+        // fail moves `until` past the time at which the others were sent.
         let is_first_failure_since_pause = pause.until <= sent_at;
         let delay = if is_first_failure_since_pause {
             pause.backoff.next(requested_delay)
@@ -243,18 +258,26 @@ impl AgentProxy {
     }
 
     /// Sends one access review. Returns whether the API server allows the request.
+    ///
+    /// # Errors
+    /// The API server rejects the token, or has not decided.
     async fn ask(&self, agent: &Agent, wanted: &Attributes) -> Result<bool, ReviewError> {
         let (code, status) = self.send_review(agent, wanted.request(&agent.authorization)).await?;
         let is_allowed = match status["allowed"].as_bool() {
             Some(is_allowed) if code.is_success() => is_allowed,
             _ => return Err(failed(format!("the API server answers {code}"))),
         };
-        // Any decision shows that the API server accepts the token.
-        if is_allowed || *wanted == Attributes::TOKEN {
+        if is_allowed {
+            return Ok(true);
+        }
+        // `TOKEN` asks only whether the API server accepts the token, which even a denial shows.
+        if *wanted == Attributes::TOKEN {
             return Ok(true);
         }
 
-        let has_authorizer_failed = status["denied"] != true && status["evaluationError"].is_string();
+        // If no authorizer has denied the request and one has failed, that one might have allowed it.
+        let is_explicitly_denied = status["denied"] == true;
+        let has_authorizer_failed = !is_explicitly_denied && status["evaluationError"].is_string();
         if has_authorizer_failed {
             return Err(failed("an authorizer of the API server has failed"));
         }

@@ -72,22 +72,28 @@ impl Route {
 
     /// Finds out what a request is about. Whatever this server does not recognize is forwarded.
     pub(super) fn of(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>) -> Self {
+        // If an access rule of pods-api limits what the agent sees, no request for pods may be forwarded.
         if context.has_rule
             && let Some(route) = under_rule(target)
         {
             return route;
         }
+
+        // Only the API server can write, or answer in the name of another user.
         let impersonates = request.headers().keys().any(|name| name.as_str().starts_with("impersonate-"));
         if impersonates || request.method() != Method::GET {
             return Self::Forward;
         }
 
+        // `None` means that the cache cannot answer the request.
         let route = match &*target.path.resource {
             "pods" if target.path.name.is_empty() || target.is_watch => pods(request, target, context),
             "pods" => pod(request, target),
+            // The path has an unusual form, such as repeated slashes. `pods` and `pod` check that themselves.
             _ if !target.path.is_regular => None,
             "nodes" => objects(request, target, ObjectKind::Node, context.node),
             "namespaces" => objects(request, target, ObjectKind::Namespace, context.node),
+            // The response may never end, as that of another watch or of an upgraded connection.
             _ if target.is_long => None,
             _ => fixed_path(&target.path.text, context.view),
         };
@@ -108,7 +114,10 @@ fn fixed_path(path: &str, view: AgentView) -> Option<Route> {
     }
 }
 
-/// The route of an agent under an access rule. `None` if the request is certainly not for pods.
+/// Returns the route for an agent whose access rule limits the pods that it sees. Only pods-api applies that
+/// rule, so a request for pods is answered here, and one that could get past the rule is refused.
+///
+/// Returns `None` if the request is certainly not for pods. It is then routed like that of any agent.
 fn under_rule(target: &RequestTarget) -> Option<Route> {
     let refusal = |problem: &str| {
         let message = format!("an access rule limits what this pod sees, and {problem}");
@@ -124,6 +133,7 @@ fn under_rule(target: &RequestTarget) -> Option<Route> {
         return Some(refusal("the kubelet would not apply it; ask pods-api for /pods"));
     }
 
+    // Besides the resource, there is the path `/pods`, as at the kubelet.
     let is_for_pods = path.resource == "pods" || path.text == "pods";
     if !is_for_pods {
         return None;
@@ -168,29 +178,35 @@ fn pods(request: &Request<()>, target: &RequestTarget, context: RouteContext<'_>
     }
 }
 
-/// What limits a list or a watch to pods of this node. `None` if nothing does.
+/// Returns what limits a list or a watch of pods to those of this node: its field selector, or the agent's
+/// view. `None` if it can be about pods of other nodes, so that the API server must answer it as it is.
 fn pod_scope(target: &RequestTarget, context: RouteContext<'_>) -> Option<PodScope> {
     let fields = target.fields();
+    // The request selects a node by `spec.nodeName`, which can be another one.
     if let Some(node) = fields.required_node() {
         return (node == context.node.as_str()).then_some(PodScope::Node);
     }
+
+    // With the view `cluster`, the agent expects the pods of all nodes. The exception is a watch of one pod:
+    // it may continue a get from the cache, whose resource version only the cache knows.
     if context.view == AgentView::Cluster {
-        // The watch after a get of the same pod must have the same source.
         let watches_one_pod = target.is_watch && target.selected_pod().is_some();
         if !watches_one_pod {
             return None;
         }
     }
+
     match fields.required_name() {
         Some(name) if (context.has_pod)(&target.path.namespace, name) => Some(PodScope::Name),
-        // An empty answer would say that the pod does not exist.
+        // The pod may be on another node. An empty answer from the cache would say that it does not exist.
         Some(_) => None,
+        // Only the view `node` gets here, in which a request for all pods means those of this node.
         None => Some(PodScope::View),
     }
 }
 
-/// The route of a read of the own Node, or of namespaces. `None` for all that the cached objects cannot
-/// answer, such as tables and pages.
+/// Returns the route of a read of Nodes or namespaces, with the RBAC permission that it needs. `None` if the
+/// cache cannot answer it, such as a read of another Node, a table or a further page.
 fn objects(
     request: &Request<()>,
     target: &RequestTarget,
@@ -205,17 +221,23 @@ fn objects(
     let fields = options.selector.fields();
     let selected_name = fields.required_name();
 
+    // The cache has all namespaces, but only the own Node.
+    let is_cached = kind == ObjectKind::Namespace || selected_name == Some(node.as_str());
+    // It answers in JSON, with whole objects or their metadata. `Form::Pod` means whole objects of any kind.
     let has_cached_form = matches!(form, Form::Pod | Form::Metadata);
     let has_plain_path =
         path.namespace.is_empty() && !path.text.contains("//") && path.subresource.is_empty();
+    // The cached objects have only their newest state, and the resource versions of the API server. So they
+    // cannot serve an exact version, or one that pods-api has given to its pods (`has_own_version`).
     let has_plain_parameters =
         !target.has_own_version && !target.has_unusual_parameter() && options.exact.is_none();
+    // The field selector is empty, or has one term, which selects a name.
     let compares_only_name = fields.compared_paths().count() == usize::from(selected_name.is_some());
-    let is_cached = kind == ObjectKind::Namespace || selected_name == Some(node.as_str());
-    if !(has_cached_form && has_plain_path && has_plain_parameters && compares_only_name && is_cached) {
+    if !(is_cached && has_cached_form && has_plain_path && has_plain_parameters && compares_only_name) {
         return None;
     }
 
+    // `access` is what RBAC must allow: a get of one object, or else a list or a watch.
     let resource = kind.resource();
     let (query, mut access) = match name_in_path {
         Some(name) if !target.is_watch => {
@@ -227,7 +249,7 @@ fn objects(
             (query, attributes(target, resource, &options))
         }
     };
-    // For RBAC, a namespace that the path names is in itself.
+    // The API server authorizes a request for `/namespaces/NAME` as one within the namespace NAME.
     if kind == ObjectKind::Namespace {
         access.namespace.clone_from(&path.name);
     }
@@ -244,7 +266,7 @@ fn objects(
     Some(Route::Objects(access, Box::new(objects)))
 }
 
-/// The attributes of a list or a watch, as the API server gives them to its authorizers.
+/// Returns the RBAC attributes of a list or a watch, as the API server gives them to its authorizers.
 fn attributes(target: &RequestTarget, resource: &'static str, options: &ListOptions) -> Attributes {
     let mut attributes = Attributes {
         verb: if options.watch.is_some() { "watch" } else { "list" },
@@ -253,11 +275,13 @@ fn attributes(target: &RequestTarget, resource: &'static str, options: &ListOpti
         name: target.path.name.clone(),
         ..Attributes::default()
     };
-    // The API server does not read the selectors of the old paths for its authorizers, nor a name in them.
+    // For a deprecated path such as `/api/v1/watch/pods`, the API server gives its authorizers no selectors,
+    // and takes no name from them.
     if target.path.has_old_watch_path {
         return attributes;
     }
 
+    // A selector for `metadata.name` counts as that name, so a role with `resourceNames` can allow it.
     if let Some(name) = options.selector.fields().required_name() {
         attributes.name = name.to_owned();
     }

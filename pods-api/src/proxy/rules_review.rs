@@ -48,7 +48,11 @@ impl AgentProxy {
         }
     }
 
-    /// Reviews the agent's rules in a namespace unless they are known, and waits a while for the result.
+    /// Finds out whether RBAC lets the agent act on pods in a namespace, because it must then read them at
+    /// the API server instead of the cache.
+    ///
+    /// Starts a rules review in a task, if one is needed. Waits for a review that is under way, also for that
+    /// of another request, but no longer than [`MAX_WAIT`] from its start.
     pub(super) async fn review_rules(self: &Arc<Self>, agent: &Agent, namespace: &str) {
         let starts_review = agent.pod.mode.send_if_modified(|mode| {
             if !needs_review(mode, namespace) {
@@ -61,18 +65,22 @@ impl AgentProxy {
             tokio::spawn(self.clone().run_rules_review(agent.clone(), namespace.to_owned()));
         }
 
+        // `reviewing` has an entry while a review is under way, with the time until which requests wait.
         let Some(deadline) = agent.pod.mode.borrow().reviewing.get(namespace).copied() else { return };
         if self.api_server.is_unreachable() {
             return;
         }
-        // The review removes the deadline when it ends, and replaces it when an attempt fails.
+        // The task removes the entry when the review ends, and changes its time when an attempt fails.
         let mut modes = agent.pod.mode.subscribe();
         let attempt_ends = until(&mut modes, |mode| mode.reviewing.get(namespace) != Some(&deadline));
         let _ = timeout_at(deadline, attempt_ends).await;
     }
 
-    /// Reviews the agent's rules in a namespace. Repeats the review until the API server answers, so that it
-    /// also reaches an agent that only holds a watch.
+    /// Asks the API server for the agent's RBAC rules in a namespace, and records whether they let it act on
+    /// pods. Then removes the namespace from `reviewing`, which wakes the requests that wait for the result.
+    ///
+    /// Repeats a failed review for as long as the token is valid. An agent that only holds a watch would send
+    /// no other request that could start a new one.
     async fn run_rules_review(self: Arc<Self>, agent: Agent, namespace: String) {
         let mode = &agent.pod.mode;
         loop {
@@ -83,12 +91,13 @@ impl AgentProxy {
             );
             match self.send_review(&agent, request).await {
                 Ok((code, status)) => {
+                    // An API server that starts has not read all roles yet, so its answer does not count. A
+                    // 403 is a sign of that, so it causes a new health check.
                     let health = if code == StatusCode::FORBIDDEN {
                         self.api_server.check().await
                     } else {
                         self.api_server.health()
                     };
-                    // An API server that starts has not read all roles yet.
                     if health != Health::Starting {
                         self.record_rules(&agent, &namespace, &status["resourceRules"]);
                         break;
@@ -102,7 +111,8 @@ impl AgentProxy {
                 break;
             }
 
-            // With this deadline, reads do not wait for the next attempt.
+            // Requests wait for the review until this time. Set it to the present, so that they do not wait
+            // for the next attempt.
             mode.send_modify(|mode| {
                 mode.reviewing.insert(namespace.clone(), Instant::now());
             });

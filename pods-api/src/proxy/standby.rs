@@ -58,8 +58,12 @@ enum LookupError {
 }
 
 impl AgentProxy {
-    /// Turns a new proxy into that of a standby. Also returns the API that admits its callers.
+    /// Turns a new proxy into that of the standby, a second process that has no cache and forwards the
+    /// requests of agents. Also returns the API that admits its callers, by the access rules of `policy` and
+    /// the limits of `shares`.
     pub(crate) fn into_standby(self, policy: Policy, shares: Shares) -> (Arc<Self>, Arc<KubernetesApi>) {
+        // The service finds a caller's pod in a store. This store has no sources and no watches: it gets each
+        // pod when that pod first calls.
         let config = StoreConfig {
             required: Vec::new(),
             tombstones_kept_for: Duration::ZERO,
@@ -81,7 +85,9 @@ impl AgentProxy {
             reporter: OnceLock::new(),
         });
 
-        // Clients read pods from the timeline, which stays empty.
+        // The API serves pods from the timeline, not from the store. The timeline stays empty, so no client
+        // sees the stored pods. With its high revision, each resource version of a server is recognized as
+        // one of pods-api.
         let (timeline, _) = PodTimeline::new(MAX_REVISION);
         let api =
             KubernetesApi { service, timeline, notifier: WatchNotifier::new(), requests: Arc::default() };
@@ -91,7 +97,8 @@ impl AgentProxy {
         (Arc::new(Self { callers: Some(Mutex::new(callers)), ..self }), Arc::new(api))
     }
 
-    /// Puts the pod of a verified token into the store, unless it is there. Does nothing in the server.
+    /// In the standby, gets the pod of a verified token from the API server and puts it into the store,
+    /// unless it is there. Does nothing in the server, whose store has all pods of the node.
     ///
     /// # Errors
     /// The pod is not on this node, or the API server does not answer. For a while, later calls get the same
@@ -135,7 +142,10 @@ impl AgentProxy {
     }
 
     /// Gets the pod of a token from the API server, and checks that it has the token's UID and is on this
-    /// node. Returns it with only the fields that views and access rules depend on.
+    /// node. `query` is empty, or the query of the URL with its `?`.
+    ///
+    /// Returns the pod with only the fields that decide what it may see: its identity, node and service
+    /// account, and the label [`VIEW_LABEL`].
     async fn get_pod(&self, token: &ServiceAccountToken<'_>, query: &str) -> Result<SourcePod, LookupError> {
         let [namespace, name] = token.pod_name.each_ref().map(String::as_str);
         let target = format!("/api/v1/namespaces/{}/pods/{}{query}", encode(namespace), encode(name));

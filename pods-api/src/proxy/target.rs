@@ -57,10 +57,11 @@ pub(super) struct RequestTarget {
 }
 
 impl RequestTarget {
-    /// Reads the URL and the headers of a request. `newest` is the newest revision of this server.
+    /// Reads the URL and the headers of a request. `newest` is the newest resource version that this server
+    /// has given to its cached pods.
     ///
     /// # Errors
-    /// Nobody can answer the request.
+    /// Neither the cache nor the API server can answer the request.
     pub(super) fn parse(request: &Request<()>, newest: Revision) -> Result<Self, KubernetesStatus> {
         let path = ApiPath::parse(request.uri().path())?;
         if request.method() == Method::CONNECT {
@@ -71,22 +72,31 @@ impl RequestTarget {
         let parameters = Parameters::parse(request.uri())?;
 
         let is_read = request.method() == Method::GET && !path.resource.is_empty() && !path.is_proxied();
+        // The parameter `watch` counts only for a collection. A deprecated path has `watch` as a segment.
         let has_watch_parameter = || path.name.is_empty() && parameters.flag("watch") == Some(true);
         let is_watch = is_read && (path.has_old_watch_path || has_watch_parameter());
+        // These responses may never end: a watch, a proxied request, a followed log, and an exec or the like.
         let is_long = is_watch
             || path.is_proxied()
             || parameters.flag("follow") == Some(true)
             || upgrade::protocol(request.headers()).is_some();
 
+        // The resource versions of this server are far higher than those of etcd, so the number shows whose
+        // it is. That does not hold for an aggregated API, whose versions can be times.
         let requested_version = parameters.version();
         let is_in_own_range =
             matches!(requested_version, Ok(Some(version)) if (MIN_OWN_VERSION..=newest).contains(&version));
         let has_own_version = is_read && is_in_own_range && path.is_in_etcd();
+
+        // A watch without initial events needs the changes since its version, and an `Exact` list needs the
+        // state at its version. The newest state satisfies any other request.
         let resumes = is_watch && parameters.flag("sendInitialEvents") != Some(true);
         let needs_history = resumes || parameters.text("resourceVersionMatch") == "Exact";
         let version = match (has_own_version, needs_history) {
+            // The request has no version, or 0. An invalid version counts as one of the API server.
             _ if matches!(requested_version, Ok(None)) => Version::Any,
             (true, true) => Version::CacheHistory,
+            // The API server can answer this, too, because the version is removed from a forwarded URL.
             (true, false) => Version::Any,
             (false, true) => Version::ApiServerHistory,
             (false, false) => Version::ApiServer,
@@ -139,7 +149,9 @@ impl RequestTarget {
             && self.parameters.text("fieldSelector").is_empty()
     }
 
-    /// Whether the API server reads a parameter in another way than this server does for callers without the label.
+    /// Whether the request has a parameter that the API server treats differently than the cache would. An
+    /// agent expects the API server's behaviour, so such a request is forwarded, unless an access rule
+    /// applies.
     pub(super) fn has_unusual_parameter(&self) -> bool {
         let text = |name| self.parameters.text(name);
         let has = |name| self.parameters.flag(name).is_some();
@@ -150,16 +162,21 @@ impl RequestTarget {
         let has_unusual_selector =
             text("labelSelector").contains(['<', '>']) || text("fieldSelector").contains("status.podIPs");
         let asks_for_next_page = !text("continue").is_empty();
-        // Without the parameter `watch`, the API server checks a request on an old path as a list.
+        // On a deprecated path such as `/api/v1/watch/pods`, the API server checks the parameters as those of
+        // a list, unless the request also has the parameter `watch`.
         let is_checked_as_list = self.path.has_old_watch_path && self.parameters.flag("watch") != Some(true);
+        let has_initial_events_in_list = is_checked_as_list && has("sendInitialEvents");
+        // The API server refuses such a watch, although the client also accepts JSON.
+        let is_watch_in_yaml = self.is_watch && self.prefers_yaml;
         let is_get = !self.is_watch && !self.path.name.is_empty();
+        let has_table_option_in_get = is_get && has("includeObject");
 
         has_invalid_number
             || has_unusual_selector
             || asks_for_next_page
-            || (self.is_watch && self.prefers_yaml)
-            || (is_checked_as_list && has("sendInitialEvents"))
-            || (is_get && has("includeObject"))
+            || has_initial_events_in_list
+            || is_watch_in_yaml
+            || has_table_option_in_get
     }
 
     /// The time within which the API server ends the watch.
@@ -168,26 +185,34 @@ impl RequestTarget {
         Duration::from_secs(seconds.unwrap_or(DEFAULT_WATCH_SECONDS).into())
     }
 
-    /// Returns the URL for the API server. It asks for the newest state instead of a version of this server, and selects
-    /// only the pods of `node`. `None` if that URL is too long.
+    /// Returns the URL for the API server, or `None` if it is too long. It differs from `url` in two ways:
+    ///
+    /// - A resource version of this server is removed, because the API server does not know it. The request
+    ///   then asks for the newest state.
+    /// - With `node`, the field selector also selects that node.
     pub(super) fn forwarded_url(&self, url: &Uri, node: Option<&NodeName>) -> Option<Uri> {
         if !self.has_own_version && node.is_none() {
             return Some(url.clone());
         }
-        // The API server rejects a request for a next page that has a version. Any version causes that error,
-        // so a placeholder stands for the version of this server.
+
+        // The API server rejects a request for a next page that also has a resource version. The client
+        // should still get that error, so a placeholder stands in for the removed version.
         let needs_placeholder = self.has_own_version && !self.parameters.text("continue").is_empty();
+        // A list must not have `resourceVersionMatch` without a version. A watch keeps the parameter, which
+        // `sendInitialEvents` requires.
         let drops_version_match = self.has_own_version
             && !self.is_watch
             && !needs_placeholder
             && self.parameters.text("resourceVersionMatch") == "NotOlderThan";
 
+        // Copy the other parameters as they are, without decoding them.
         let mut pairs = Vec::new();
         for pair in url.query().unwrap_or_default().split('&') {
             let encoded_name = pair.split('=').next().unwrap_or_default();
             let is_dropped = match &*percent_decode_str(encoded_name).decode_utf8_lossy() {
                 "resourceVersion" => self.has_own_version,
                 "resourceVersionMatch" => drops_version_match,
+                // It is added again below, with a term for the node.
                 "fieldSelector" => node.is_some(),
                 name => name.is_empty(),
             };

@@ -31,27 +31,35 @@ impl UnreadAnswer {
         *lock(&self.0) = Some((backlog, share));
     }
 
-    /// Counts the answer in its share while writes to the client block. Completes when the share is used up
-    /// and the connection must close: at once if the client reads nothing, and later if it reads slowly.
+    /// Counts the unread bytes of a forwarded response against the caller's share of memory, while writes to
+    /// the client block. `blocked_since` has the time since which the socket has taken no bytes, or `None` if
+    /// no write waits.
+    ///
+    /// Completes when the share is used up and the connection must close: after one interval if the client
+    /// reads nothing, and after several if it reads slowly.
     pub(super) async fn until_over_share(&self, mut blocked_since: BlockedSince) -> Exhausted {
         let mut intervals_over_share = 0;
         loop {
             let is_blocked = blocked_since.borrow_and_update().is_some();
             let counted = if is_blocked { self.count() } else { None };
             let Some(taken) = counted else {
+                // No write waits, or there is no forwarded response. Wait until the socket's state changes.
                 let is_socket_gone = blocked_since.changed().await.is_err();
                 if is_socket_gone {
                     return std::future::pending().await;
                 }
                 continue;
             };
+            // The bytes count in the share until `taken` is dropped. The next round measures them again.
             sleep(INTERVAL).await;
 
             let Some(since) = *blocked_since.borrow() else {
+                // The client has caught up.
                 intervals_over_share = 0;
                 continue;
             };
             let reads_nothing = since.elapsed() >= INTERVAL;
+            // The check fails if the share is exceeded.
             match taken.check() {
                 Ok(()) => intervals_over_share = 0,
                 Err(limit) if reads_nothing || intervals_over_share >= SLOW_INTERVALS => return limit,

@@ -53,7 +53,11 @@ impl CacheLookup {
 }
 
 impl Exchange<'_> {
-    /// Checks the agent's permission, and finds out what the cache has for the request.
+    /// Checks the agent's RBAC permission, and finds out how well the cache can answer the request. For the
+    /// Node, namespaces and discovery, the result also has the response.
+    ///
+    /// If the access review fails and no earlier decision holds, the result has [`Authorization::Unknown`].
+    /// The cache must then not answer.
     ///
     /// # Errors
     /// The API server denies the permission, or rejects the token.
@@ -61,6 +65,7 @@ impl Exchange<'_> {
         let authorization = match route.attributes() {
             Some(wanted) => self.authorize(&wanted).await?,
             None if *route == Route::KubeletPods => self.authorize_kubelet_pods().await?,
+            // The route needs no permission, such as discovery or a health check.
             None => Authorization::Confirmed,
         };
 
@@ -69,6 +74,7 @@ impl Exchange<'_> {
             Route::Objects(_, request) if is_decided => {
                 let mut request = ObjectRequest::clone(request);
                 if request.kind == ObjectKind::Namespace {
+                    // An agent that gets a pod must also find the namespace of that pod.
                     request.required = self.namespaces_of_pods(request.name.as_deref());
                 }
                 let is_exact = self.wait_for_objects(&request).await;
@@ -79,6 +85,7 @@ impl Exchange<'_> {
             Route::Discovery => {
                 let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
                 let response = self.proxy.discovery.get(&key);
+                // No watch keeps the copy current, so it always counts as outdated.
                 Ok(CacheLookup::of_response(authorization, Coverage::Outdated, response))
             }
             // Pods are read only when the plan has chosen the cache.
@@ -86,8 +93,10 @@ impl Exchange<'_> {
         }
     }
 
-    /// Answers with the response that the lookup has found, or else with the cached pods.
+    /// Answers from the cache: with the response that `lookup` has prepared, or else with the cached pods.
+    /// The body of a watch ends when the cache must no longer serve it.
     pub(super) async fn cached(&mut self, route: Route, read: Read, lookup: CacheLookup) -> Answer {
+        // A watch holds one of the caller's limited number of watches for as long as it is open.
         let mut taken_watch = None;
         let response = match lookup.response {
             Some(response) => {
@@ -97,7 +106,7 @@ impl Exchange<'_> {
                 }
                 response
             }
-            // The Kubernetes API applies the caller's limits itself.
+            // The code that serves pods applies the rate limit and the limit of watches itself.
             None => self.cached_pods(&route, read).await,
         };
 
@@ -127,12 +136,13 @@ impl Exchange<'_> {
         taken_watch: Option<Taken>,
     ) -> impl Future<Output = WatchEnding> + use<> {
         if read.coverage == Coverage::Outdated {
-            // A watch catches up by itself.
+            // The cache lacked a recent change when the watch began. The watch will deliver that change, so
+            // this is no reason to end it.
             read.coverage = Coverage::Exact;
         }
         let proxy = self.proxy.clone();
         let agent = self.agent.clone();
-        // The plan depends on these three.
+        // The plan depends on these three values, so it is made again whenever one of them changes.
         let mut availability = proxy.api_server.availability.subscribe();
         let mut cache_state = proxy.cache.subscribe();
         let mut mode = agent.pod.mode.subscribe();
@@ -149,6 +159,7 @@ impl Exchange<'_> {
                 }
             };
             tokio::select! {
+                // After `Close`, the client can resume its watch. `Expire` sends 410, so that it lists again.
                 () = proxy.permission_lost(&agent, &wanted, authorization) => WatchEnding::Close,
                 () = proxy.stopped.cancelled() => WatchEnding::Close,
                 () = plan_leaves_cache => WatchEnding::Expire,
@@ -162,15 +173,24 @@ impl Exchange<'_> {
         if let Route::Pods(_, scope) = route
             && let Ok(ApiRequest::Pods(options)) = &mut request
         {
+            // Suppose that an agent with the view `cluster` watches one pod by name. When that pod leaves
+            // this node, a pod of another node can get its name. The cache would not see that pod, so the
+            // watch expires.
             let selects_name_in_cluster = *scope == PodScope::Name && self.agent.view == AgentView::Cluster;
             options.ends_with = if selects_name_in_cluster { self.target.selected_pod() } else { None };
-            // The cache answers such a watch with 410, so that the agent lists again here.
-            if read.is_watch && read.version == Version::ApiServerHistory {
+
+            // The cache answers a watch from a resource version of the API server with 410. Record the time,
+            // so that the cache also answers the list that the agent sends next.
+            let resumes_watch_of_api_server = read.is_watch && read.version == Version::ApiServerHistory;
+            if resumes_watch_of_api_server {
                 self.agent.pod.mode.send_modify(|mode| mode.recalled_at = Some(Instant::now()));
             }
+
+            // The answer should include what the agent has just written.
             self.wait_for_own_writes(None).await;
         }
 
+        // `answer_with` counts the request in the metrics.
         self.is_counted = true;
         self.place = AnswerPlace::Here;
         self.api.answer_with(Some(&self.proxy.mirrors), self.caller, request, &self.request, self.received_at)
@@ -193,8 +213,11 @@ impl Exchange<'_> {
         })
     }
 
-    /// Waits a moment for what the cached objects lack. Returns true if they then answer the request as well
-    /// as the API server would.
+    /// Waits a moment for the cached Node or namespaces: for their first list, for the namespaces in
+    /// `request.required`, and for the agent's own writes.
+    ///
+    /// Returns true if the cache then answers the request as well as the API server would, and false if its
+    /// answer may be outdated.
     async fn wait_for_objects(&self, request: &ObjectRequest) -> bool {
         let cache = self.proxy.objects(request.kind);
         let state = cache.start(&self.agent.node).await;
@@ -204,18 +227,24 @@ impl Exchange<'_> {
 
         let has_required = || request.required.iter().all(|name| cache.contains(name.as_str()));
         match (state, request.query) {
+            // The API server works, but this server cannot watch the objects there.
             (ObjectsState::Stale(_), _) => false,
+            // A get does not wait. `Behind` means that this server's watch is interrupted, for a reason that
+            // the agent would meet at the API server, too.
             (ObjectsState::Current | ObjectsState::Behind(_), ObjectQuery::Get) => {
                 has_required() && !self.follows_own_write()
             }
             (ObjectsState::Current, ObjectQuery::List | ObjectQuery::Watch(_)) => {
+                // If a required namespace does not arrive in time, the answer has a placeholder for it.
                 let _ = timeout(NAMESPACE_TIMEOUT, cache.until(has_required)).await;
                 let has_own_writes = self.wait_for_own_writes(Some(cache)).await;
+                // A watch will deliver a missing write later, but a list would lack it.
                 has_own_writes || matches!(request.query, ObjectQuery::Watch(_))
             }
             (ObjectsState::Behind(_), ObjectQuery::List) => !self.follows_own_write(),
-            // A watch catches up with the cached objects.
-            _ => self.target.is_watch,
+            // The cache is not current yet. Only a watch will get the missing changes later.
+            (ObjectsState::Behind(_), ObjectQuery::Watch(_))
+            | (ObjectsState::Unused | ObjectsState::Starting(_), _) => self.target.is_watch,
         }
     }
 

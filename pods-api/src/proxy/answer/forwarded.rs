@@ -37,7 +37,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Exchange<'_> {
-    /// Forwards a request in the form that its route needs.
+    /// Forwards a request to the API server. Depending on the route, also limits it to this node, keeps a
+    /// copy of the response, or records a write.
     pub(super) async fn forward_on(&mut self, route: &Route, body: Body, plan: Plan) -> Answer {
         let watches_pods =
             self.target.is_watch && matches!(route, Route::Pods(..) | Route::ForwardForNode(_));
@@ -46,13 +47,16 @@ impl Exchange<'_> {
             self.request.headers_mut().remove(header::ACCEPT_ENCODING);
         }
 
+        // Only the standby has no cache.
         let is_standby = plan.reason == Reason::NoCache;
         match route {
+            // Only the agent's view limits the request to this node, so the API server needs a selector.
             Route::Pods(_, PodScope::View) | Route::ForwardForNode(PodScope::View) => {
                 self.forward(body, Some(&self.agent.node)).await
             }
             Route::KubeletPods if is_standby => self.list_pods_as_standby().await,
             Route::KubeletPods => self.list_pods_as_agent().await,
+            // The standby keeps no copies of discovery, and records no writes.
             _ if is_standby => self.forward(body, None).await,
             Route::Discovery => {
                 let key = DiscoveryKey::prepare(&mut self.request, &self.agent.account.uid);
@@ -65,10 +69,14 @@ impl Exchange<'_> {
         }
     }
 
-    /// Sends the request to the API server, and returns its response. With `node`, selects only the pods of
-    /// that node.
+    /// Sends the request to the API server with the agent's token, and returns the response. With `node`,
+    /// selects only the pods of that node.
+    ///
+    /// Also learns from the response whether the token is valid and has an RBAC permission, and counts the
+    /// response in the caller's share of the server's limits.
     pub(super) async fn forward(&mut self, body: Body, node: Option<&NodeName>) -> Answer {
         self.admit()?;
+        // The API server cannot continue from a resource version of the cache, so the client gets 410.
         if self.target.version == Version::CacheHistory {
             return self.expired();
         }
@@ -82,14 +90,15 @@ impl Exchange<'_> {
 
         let status = response.status();
         if status == StatusCode::UNAUTHORIZED {
-            // The token must not read the cache either. A review decides that, because the status can also be
-            // that of a proxy.
+            // If the API server rejects the token, that token must not read the cache either. But the 401 can
+            // also come from a proxy before the API server, so an access review decides.
             let _ = self.proxy.review(self.agent, &Attributes::TOKEN, SLOW_RESPONSE).await;
         }
         let has_succeeded = status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS;
         if has_succeeded && self.target.path.needs_role() {
             lock(&self.agent.account.permissions).has_forwarded_permission = true;
         }
+        // The backlog measures the bytes that have arrived, and that the client has not read yet.
         if let Some(backlog) = response.extensions_mut().remove() {
             self.count_unread(backlog);
         }
@@ -97,7 +106,8 @@ impl Exchange<'_> {
             return Ok(response);
         }
 
-        // The response may have shown the agent's first permission, without which no stream is counted.
+        // The first `count_stream` did nothing if the agent had not shown any permission yet. This response
+        // may have shown one, so try again.
         self.count_stream()?;
         let end = if self.target.is_watch { Some(self.end_of_watch(node)) } else { None };
         if status == StatusCode::SWITCHING_PROTOCOLS {
@@ -116,6 +126,7 @@ impl Exchange<'_> {
         mut response: Response<Body>,
         end_of_watch: Option<impl Future<Output = WatchEnding> + Send + 'static>,
     ) -> Response<Body> {
+        // Any other tunnel, such as that of an exec, has no `end`, which disables the second branch below.
         let end = end_of_watch.map(|end| timeout(self.target.watch_duration() + OVERTIME, end));
         let tunnel =
             upgrade::tunnel(hyper::upgrade::on(&mut self.request), hyper::upgrade::on(&mut response));
@@ -167,6 +178,7 @@ impl Exchange<'_> {
         let can_share =
             (self.target.is_watch || follows_log) && upgrade::protocol(request.headers()).is_none();
 
+        // Logs have a pool of their own, with smaller flow-control windows.
         if can_share {
             let pool = if follows_log { &pod.logs.0 } else { &pod.pool };
             return Box::pin(pool.send_shared(api_server, request.map(|_| Bytes::new()))).await;

@@ -34,18 +34,23 @@ impl Exchange<'_> {
         answer
     }
 
-    /// Lists the pods of this node with the standby's own credentials, because the agent may have only a
-    /// permission for the kubelet. If the API server refuses them, tries those of the agent.
+    /// Answers `/pods` in the standby, which has no cache, with a list of this node's pods from the API
+    /// server.
+    ///
+    /// Uses the standby's own credentials, because the agent may only have a permission for the kubelet. If
+    /// the API server refuses those credentials, tries the agent's token.
     pub(super) async fn list_pods_as_standby(&mut self) -> Answer {
         self.api.service.admit_http(self.caller, CallKind::List)?;
         self.api.service.check_memory(self.caller)?;
 
-        // The size of the list is not known yet, so the caller's share pays for the largest one.
+        // The size of the list is not known yet. While it is read, the largest possible size counts against
+        // the caller's share of memory.
         let mut reserved = self.caller.share.take_none(Resource::Bytes);
         reserved.set(MAX_LIST_BYTES);
         let target =
             format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{}", self.proxy.node_name);
-        // Read it all, because a slow client would block the connection on which the standby looks up its callers.
+        // Read the whole list before sending it. A slow client would otherwise block the connection on which
+        // the standby looks up its callers.
         let read_list = async {
             Requests::connect(&self.proxy.api_server.client)
                 .await?
@@ -66,13 +71,19 @@ impl Exchange<'_> {
         let list = result.map_err(|error| {
             unavailable(format!("the standby of pods-api cannot list pods: {error}"), error.retry_after())
         })?;
+
+        // While the client does not read the list, its size counts against the caller's share.
         let bytes = list.len();
         self.connection.unread.set(Backlog(Arc::new(move || bytes)), self.caller.share.clone());
         Ok(response("application/json", list.into()))
     }
 
     /// Checks that the agent has one of three permissions: the two that the kubelet accepts for `/pods`, or
-    /// that to list the same pods at the API server.
+    /// that to list the same pods at the API server. Returns the first authorization that allows the request.
+    ///
+    /// # Errors
+    /// The API server rejects the token, or none of the three is allowed. If an access review has failed, the
+    /// error asks the client to retry. Otherwise it is 403.
     pub(super) async fn authorize_kubelet_pods(&self) -> Result<Authorization, KubernetesStatus> {
         let node = &self.agent.node;
         let of_node = |subresource| Attributes {
@@ -85,7 +96,8 @@ impl Exchange<'_> {
         let field_selector = format!("spec.nodeName={node}");
         let list = Attributes { verb: "list", resource: "pods", field_selector, ..Attributes::default() };
         let mut candidates = [of_node("pods"), of_node("proxy"), list];
-        // Each denial takes a review, so the permission that has served before comes first.
+        // A denial is never reused, so each one costs an access review. Try those permissions first that the
+        // agent had at the last decision: their key is `false`.
         candidates.sort_by_key(|wanted| !self.agent.had_permission(wanted));
 
         let mut undecided = None;
@@ -97,6 +109,7 @@ impl Exchange<'_> {
             }
         }
 
+        // A refused request counts against the rate limit, too.
         self.admit()?;
         Err(undecided.unwrap_or_else(|| {
             KubernetesStatus::forbidden(format!(

@@ -27,12 +27,18 @@ impl Exchange<'_> {
         }
     }
 
-    /// Notes a write to a Lease for the report. Puts an agent that acts on a pod into pass-through.
+    /// Learns from a request that only the API server can answer.
+    ///
+    /// Cached pods have other resource versions than those of the API server, and can show a new container
+    /// earlier. So an agent that changes a pod or reads its log must get its pods from the API server from
+    /// then on, which is the mode pass-through.
     fn observe_action(&self) {
         let method = self.request.method();
         let path = &self.target.path;
         let writes_lease = path.resource == "leases.coordination.k8s.io" && method != Method::GET;
         if writes_lease {
+            // The agent may take part in a leader election. The report warns of that if the agent gets only
+            // the pods of this node, because a leader may need those of the whole cluster.
             self.agent.pod.may_lead.store(self.agent.view == AgentView::Node, Ordering::Relaxed);
             return;
         }
@@ -49,8 +55,12 @@ impl Exchange<'_> {
         }
     }
 
-    /// Learns from the answer to a request that the plan has sent to the API server: the agent's permission,
-    /// whether it needs pass-through, and whether it gets newer pods than the cache has.
+    /// Learns three things from the response to a request that was meant for the API server, and returns that
+    /// response:
+    ///
+    /// - Whether the agent's RBAC permission has changed.
+    /// - Whether the agent must read all its pods at the API server from now on (pass-through).
+    /// - Whether the agent gets newer pods than the cache has.
     pub(super) async fn observe_answer(
         &self,
         route: &Route,
@@ -59,13 +69,16 @@ impl Exchange<'_> {
     ) -> Response<Body> {
         let status = response.status();
         let path = &self.target.path;
-        // A request that needs the history of the cache has got 410, without reaching the API server.
+        // If the request continues from a resource version of the cache, pods-api has answered it with 410
+        // instead of forwarding it.
         let has_expired = read.version == Version::CacheHistory;
+        // The status of a read shows whether the agent has the permission. If `is_undecided`, the access
+        // review for this request has just failed, so no second one is started.
         if let Route::Pods(wanted, _) | Route::Objects(wanted, _) = route
             && !read.is_undecided
             && !has_expired
         {
-            self.proxy.keep_decision(self.agent, wanted, status).await;
+            self.proxy.recheck_decision(self.agent, wanted, status).await;
         }
 
         let is_about_pods = path.resource == "pods" || read.subject == Subject::KubeletPods;
@@ -76,11 +89,13 @@ impl Exchange<'_> {
             self.observe_expiry(route, read);
             return response;
         }
-        // A deletion or an eviction can have a resource version as its precondition.
+        // A deletion or an eviction can have a resource version as its precondition. With the version of a
+        // cached pod, it always has a conflict.
         if status == StatusCode::CONFLICT && !path.name.is_empty() {
             self.proxy.require_pass_through(self.agent, "its request for a pod has had a conflict");
         }
 
+        // Only a successful list or watch of this node's pods affects where later ones are answered.
         let lists_or_watches = matches!(read.subject, Subject::Pods | Subject::KubeletPods) && !read.is_get;
         if !lists_or_watches || status != StatusCode::OK {
             return response;

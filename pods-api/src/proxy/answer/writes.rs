@@ -26,19 +26,22 @@ impl Exchange<'_> {
     /// Forwards a write. If this server caches the object, notes the write, so that the agent's later reads
     /// do not miss it.
     pub(super) async fn write(&mut self, body: Body) -> Answer {
-        let has_copy = match &*self.target.path.resource {
+        let may_be_cached = match &*self.target.path.resource {
             "pods" | "namespaces" => true,
             "nodes" => self.target.path.name == self.agent.node.as_str(),
             _ => false,
         };
-        if !has_copy || self.target.is_long {
+        // A long request, such as an exec in a pod, writes no object.
+        if !may_be_cached || self.target.is_long {
             return self.forward(body, None).await;
         }
 
-        // The write can succeed although the client leaves, or the response is lost.
+        // Record the attempt before it is sent, because it can succeed although the client leaves or the
+        // response is lost. A create has no name in its path, so only its response is recorded.
         if !self.target.path.name.is_empty() {
             self.note_write(&self.target.path.name, None);
         }
+        // The response must not be compressed, because the written object is read from it below.
         self.request.headers_mut().remove(header::ACCEPT_ENCODING);
         let response = self.forward(body, None).await?;
         let is_dry_run = !self.target.parameters.text("dryRun").is_empty();
@@ -46,9 +49,12 @@ impl Exchange<'_> {
             return Ok(response);
         }
 
+        // Record the write again, with the effect for which the agent's next lists wait in the cache.
+        // `object` is null if the response is too long or has no object.
         let (response, object) = with_object(response).await;
         let name = object["metadata"]["name"].as_str().unwrap_or(&self.target.path.name);
-        // The cache never gets a pod of another node, so no read must wait for that.
+        // The cache never gets a pod of another node, so no read must wait for such a write. The response may
+        // not name the node, as after an eviction, so the cache is asked, too.
         let is_pod_of_other_node = self.target.path.resource == "pods"
             && !name.is_empty()
             && object["spec"]["nodeName"] != self.agent.node.as_str()

@@ -36,6 +36,8 @@ impl FileNames {
 /// Returns the names of the files in the projected volumes that a pod mounts at [`MOVED_VOLUME`]. Empty if
 /// the pod has no `hostPath` volume.
 fn names(spec: &Value) -> BTreeSet<String> {
+    // These names become links in a directory that all agents share. So they count only for a pod that the
+    // cluster trusts with a `hostPath`.
     let has_host_path = items(&spec["volumes"]).any(|volume| volume["hostPath"].is_object());
     if !has_host_path {
         return BTreeSet::new();
@@ -54,6 +56,8 @@ fn names(spec: &Value) -> BTreeSet<String> {
         .flat_map(|volume| items(&volume["projected"]["sources"]))
         .filter_map(Value::as_object)
         .flat_map(|source| source.values());
+
+    // A path such as `certs/ca.pem` needs only a link for `certs`.
     sources.flat_map(paths).filter_map(first_component).take(MAX_NAMES_OF_POD).map(str::to_owned).collect()
 }
 

@@ -117,11 +117,14 @@ impl CachedObjects {
         self.version != Revision::default()
     }
 
-    /// Stores the result of a list. If nothing has changed, the open watches go on.
+    /// Stores the result of a list at the API server. If it has the same objects as before, the history
+    /// stays, and the open watches go on. Otherwise the history is dropped, and they expire.
     pub(super) fn replace(&mut self, objects: ObjectsByName, version: Revision) {
         let is_unchanged = self.exist() && version >= self.version && objects == self.objects;
         if is_unchanged {
-            // Only one gap is kept, so the history begins after the previous one.
+            // Between the old version and the new one, objects may have come and gone unseen. So no watch can
+            // resume from inside this gap. Only one gap is stored, so the versions before the end of the
+            // previous gap expire.
             if let Some(previous) = self.gap {
                 self.oldest = self.oldest.max(previous.end);
             }
@@ -137,7 +140,8 @@ impl CachedObjects {
         self.version = version;
     }
 
-    /// Applies a change, and appends it to the history. Evicts old changes if the history is too large.
+    /// Applies a watch event, and appends it to the history, from which watches read. `after` is the new
+    /// state of the object, or its last state if it `is_deleted`.
     pub(super) fn change(&mut self, after: Arc<ClusterObject>, is_deleted: bool) {
         let before = if is_deleted {
             self.objects.remove(&after.name)
@@ -146,6 +150,7 @@ impl CachedObjects {
         };
         self.version = Revision(after.version);
 
+        // Evict the oldest changes while the history is too large. A watch that needs them will expire.
         while self.history_bytes > MAX_HISTORY_BYTES
             && let Some(evicted) = self.history.pop_front()
         {

@@ -78,6 +78,7 @@ impl ObjectCache {
         let mut cached = self.cached.subscribe();
         let _ = cached.wait_for(|cached| cached.state != ObjectsState::Unused).await;
 
+        // Of the Nodes, only the own one is selected, by its name. All namespaces are watched.
         let selected = match self.kind {
             ObjectKind::Node => Some(cached.borrow().node.clone()),
             ObjectKind::Namespace => None,
@@ -86,6 +87,7 @@ impl ObjectCache {
             resource: self.kind.resource(),
             list_limit: ListLimit::default(),
             selected,
+            // An unchanged object shares its memory with the cached one.
             decode: Box::new(move |_, text: &Bytes| decode(text, &cached.borrow().objects).map(Some)),
             compact: Box::new(std::convert::identity),
         }

@@ -111,7 +111,10 @@ impl ObjectCache {
         cached.changes_after(request.start_in(&cached, version)).is_err()
     }
 
-    /// Returns the body of the answer, however old the cached objects are. `None` if only the API server can answer.
+    /// Returns the body of the answer from the cached Node or namespaces, even if they are outdated.
+    ///
+    /// Returns `None` if only the API server can answer: the objects were never listed, the request demands a
+    /// newer resource version than they have, or the object of a get is missing.
     pub(super) fn answer(&self, request: ObjectRequest) -> Option<Body> {
         let cached = self.cached.borrow();
         if !cached.exist() {

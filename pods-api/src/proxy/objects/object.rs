@@ -48,7 +48,10 @@ impl ObjectKind {
 }
 
 impl ClusterObject {
-    /// Reads an item of a list, or the object of an event. `None` if it is invalid.
+    /// Reads a Node or a namespace from an item of a list, or from the object of an event. `None` if it is
+    /// invalid.
+    ///
+    /// Stores the metadata and the other members as two JSON texts, from which responses are joined.
     pub(super) fn read(mut object: Map<String, Value>) -> Option<Self> {
         let Value::Object(metadata) = object.shift_remove("metadata")? else { return None };
         let labels = match metadata.get("labels") {
@@ -56,8 +59,10 @@ impl ClusterObject {
             Some(labels) => BTreeMap::<&str, &str>::deserialize(labels).ok()?,
         };
 
+        // Each response writes its own kind and API version.
         object.retain(|name, _| name != "kind" && name != "apiVersion");
-        // The other members follow the metadata, so a comma replaces their opening brace.
+        // `rest` is the text after the metadata, such as `,"spec":{}}`. So a comma replaces the opening brace
+        // of the other members.
         let rest =
             if object.is_empty() { "}".to_owned() } else { json_text(&object.into()).replacen('{', ",", 1) };
 

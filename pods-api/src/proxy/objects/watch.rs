@@ -34,28 +34,31 @@ struct InitialObjects {
 }
 
 impl ObjectWatch {
-    /// Opens a watch. Returns `None` if the client needs newer objects than `now`, which is the current
-    /// value of `cached`.
+    /// Opens a watch of the cached objects. `current` is the value that the channel `cached` has now.
+    ///
+    /// Returns `None` if the client asks for initial objects at a newer resource version than the cache has.
     pub(super) fn new(
         request: ObjectRequest,
         parameters: WatchParameters,
-        now: &CachedObjects,
+        current: &CachedObjects,
         cached: Receiver<CachedObjects>,
     ) -> Option<Self> {
+        // The watch first sends the `initial` objects, if any, and then the changes after `version`.
         let (initial, version) = match parameters.start {
-            StartAt::AllPods { .. } if now.version < request.not_older_than => return None,
+            // `StartAt` is shared with the watches of pods. Here, `AllPods` means all objects.
+            StartAt::AllPods { .. } if current.version < request.not_older_than => return None,
             StartAt::AllPods { marks_end } => {
-                let objects = request.objects_in(now);
-                (Some(InitialObjects { objects, last: Box::default(), marks_end }), now.version)
+                let objects = request.objects_in(current);
+                (Some(InitialObjects { objects, last: Box::default(), marks_end }), current.version)
             }
-            StartAt::Newest => (None, now.version),
-            StartAt::After(version) => (None, request.start_in(now, version)),
+            StartAt::Newest => (None, current.version),
+            StartAt::After(version) => (None, request.start_in(current, version)),
         };
         Some(Self {
             request,
             cached,
-            replacements: now.replacements,
-            failures: now.failures,
+            replacements: current.replacements,
+            failures: current.failures,
             initial,
             version,
             timer: WatchTimer::start(parameters),
@@ -63,16 +66,20 @@ impl ObjectWatch {
         })
     }
 
-    /// Waits for the next event. Returns `None` at the end of the watch.
+    /// Waits for the next event for the client: first the initial objects, then changes and bookmarks.
+    /// Returns `None` at the end of the watch.
     pub(super) async fn next(&mut self) -> Option<Bytes> {
         if let Some(event) = self.next_initial() {
             return Some(event);
         }
-        // If the cached objects fail, the client's next watch goes to the API server.
+
+        // `failures` grows when this server can no longer follow the objects at the API server. The watch
+        // then ends, and the client's next watch goes to the API server.
         while !self.has_ended && self.cached.borrow().failures == self.failures {
             match self.next_change() {
                 Ok(Some(event)) => return Some(event),
                 Ok(None) => {}
+                // The history lacks changes that the client needs. It gets 410, and lists again.
                 Err(VersionExpired) => {
                     self.has_ended = true;
                     let status =
@@ -81,6 +88,7 @@ impl ObjectWatch {
                 }
             }
 
+            // The client has all changes. Wait for another one, for the next bookmark, or for the timeout.
             tokio::select! {
                 changed = self.cached.changed() => self.has_ended = changed.is_err(),
                 alarm = self.timer.elapsed() => {
@@ -110,6 +118,9 @@ impl ObjectWatch {
 
     /// Returns the event for the next change that the request selects, and moves past that change. `None` if
     /// the client has all changes so far.
+    ///
+    /// # Errors
+    /// The history lacks changes after the client's version, or a new list has replaced the objects.
     fn next_change(&mut self) -> Result<Option<Bytes>, VersionExpired> {
         let cached = self.cached.borrow_and_update();
         if cached.replacements != self.replacements {
@@ -127,7 +138,8 @@ impl ObjectWatch {
             };
             self.version = Revision(change.after.version);
 
-            // As at the API server, an object that leaves the selection has its last selected state.
+            // Suppose that an object still exists, but its labels no longer match. As at the API server, its
+            // DELETED event has the last state that matched, with the version of this change.
             let leaves_selection = !is_selected && !change.is_deleted;
             let last_selected = match &change.before {
                 Some(before) if leaves_selection => before.with_version(self.version),

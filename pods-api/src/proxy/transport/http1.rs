@@ -40,10 +40,12 @@ struct Http1Connection {
 }
 
 impl DedicatedConnection {
-    /// Sends a request. Only the path and the query of its URL count. `pool` closes the connection if its pings fail.
+    /// Sends a request to the API server, on the open connection or on a new one. Only the path and the query
+    /// of its URL count. A new connection is registered with `pool`, which closes it if the pings of the
+    /// agent's HTTP/2 connections find the path dead.
     ///
-    /// If the connection closes before any answer, a read is sent once more, as client-go does. So is a write of which
-    /// nothing was sent.
+    /// If the connection closes before any answer, a GET is sent once more, as client-go does. So is any
+    /// other request of which nothing was sent.
     pub(super) async fn send(
         &self,
         connector: &AnonymousConnector,
@@ -68,6 +70,7 @@ impl DedicatedConnection {
                 Err(failure) => failure,
             };
 
+            // hyper gives the request back if it has sent nothing of it.
             let unsent = failure.take_message();
             let error =
                 SendError { is_unprocessed: unsent.is_some(), reason: with_causes(&failure.into_error()) };
@@ -116,7 +119,8 @@ impl DedicatedConnection {
 }
 
 impl Http1Connection {
-    /// Connects, and lets `pool` supervise the connection. See [`SmallWindow`] for `has_small_window`.
+    /// Connects to the API server, and registers the connection with `pool`, which closes it if the path is
+    /// dead. With `has_small_window`, the kernel does not enlarge the receive buffer of the socket.
     async fn open(
         connector: &AnonymousConnector,
         pool: &AgentPool,
@@ -125,13 +129,14 @@ impl Http1Connection {
         let stream =
             connector.connect(HttpVersion::Http1).await.map_err(|error| SendError::of_connect(&*error))?;
         if let Some(socket) = stream.socket().as_ref().map(SockRef::from) {
-            // Without these options, the connection only takes more memory.
+            // These options only save memory, so a failure to set them is ignored.
             let _ = socket.set_tcp_notsent_lowat(BUFFER_BYTES as u32);
             if has_small_window {
                 let _ = socket.set_recv_buffer_size(BUFFER_BYTES);
             }
         }
 
+        // hyper owns the stream. The handle lets others inspect and close it.
         let (shared, handle) = SharedStream::new(stream);
         let mut http = Builder::new();
         let handshake =

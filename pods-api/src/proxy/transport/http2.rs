@@ -60,7 +60,8 @@ pub(super) async fn handshake(
     settings
         .enable_push(false)
         .initial_window_size(stream_window_bytes)
-        // Unread streams hold back no other. The caller's share limits their memory.
+        // The window has room for all streams, so an unread stream holds back no other. The memory of unread
+        // streams is limited elsewhere, by the caller's share.
         .initial_connection_window_size(MAX_STREAMS * stream_window_bytes)
         .max_frame_size(MAX_FRAME_BYTES)
         .max_header_list_size(MAX_HEADER_BYTES);
@@ -130,10 +131,14 @@ impl From<h2::Error> for SendError {
     }
 }
 
-/// Copies the frames of a stream as they arrive, and opens the window as the client reads them.
+/// Turns a stream of the API server into a body for the client. Also returns a function that counts the bytes
+/// which have arrived, and which the client has not read yet.
 ///
-/// An unread frame would keep the whole buffer into which the connection has read it. And if too many small frames are
-/// unread, `h2` closes the connection.
+/// A task copies each frame into a queue as it arrives. An unread frame would keep the whole buffer into
+/// which the connection has read it. And if too many small frames are unread, `h2` closes the connection. The
+/// flow-control window opens only when the client reads a copy.
+///
+/// `is_replaced` is set if pods-api closes the connection itself, to move to another API server.
 fn buffer(mut frames: RecvStream, is_replaced: Arc<AtomicBool>) -> (Body, Backlog) {
     // The window of the stream bounds the queue.
     let (copies, mut queue) = unbounded_channel();

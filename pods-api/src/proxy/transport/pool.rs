@@ -103,7 +103,10 @@ impl AgentPool {
         self.observe(api_server, connection.send(&connector, self, request)).await
     }
 
-    /// Waits for a request. If it is slow or fails, has the API server and the connections checked soon. If
+    /// Waits for a request to the API server, returns its result, and draws conclusions about the API
+    /// server's health.
+    ///
+    /// If the request is slow or fails, schedules a health check, and a check of this pool's connections. If
     /// its result contradicts the last health check, starts another one at once.
     async fn observe(
         &self,
@@ -130,7 +133,14 @@ impl AgentPool {
         if has_failed {
             suspect();
         }
-        let contradicts_last_check = if api_server.is_unreachable() { !has_failed } else { result.is_err() };
+
+        let contradicts_last_check = if api_server.is_unreachable() {
+            // An API server that counts as unreachable has answered.
+            !has_failed
+        } else {
+            // One that counts as reachable has sent no response at all.
+            result.is_err()
+        };
         if contradicts_last_check {
             api_server.check_now();
         }
@@ -160,8 +170,9 @@ impl AgentPool {
         }
     }
 
-    /// Sends a request that changes nothing. Repeats it once if its connection fails before any answer, and
-    /// more often if the API server has certainly not processed it.
+    /// Sends a request that changes nothing, on a shared HTTP/2 connection. If it gets no response, repeats
+    /// it once in any case, and up to [`MAX_ATTEMPTS`] times in all if the API server has certainly not
+    /// processed it.
     async fn send(
         self: &Arc<Self>,
         api_server: &Arc<HealthMonitor>,
@@ -177,13 +188,15 @@ impl AgentPool {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            let may_repeat = attempts == 1 || (error.is_unprocessed && attempts < MAX_ATTEMPTS);
+            let is_first_attempt = attempts == 1;
+            let may_repeat = is_first_attempt || (error.is_unprocessed && attempts < MAX_ATTEMPTS);
             if !may_repeat {
                 return Err(error);
             }
             attempts += 1;
         }
-        // The server does not speak HTTP/2.
+
+        // `with_room` has returned `None`: the server does not speak HTTP/2, so use HTTP/1.1.
         DedicatedConnection::send_once(connector, self, Request::from_parts(head, body.into())).await
     }
 
@@ -199,7 +212,8 @@ impl AgentPool {
         supervised.push(stream);
     }
 
-    /// Returns a connection that has room for another stream. `None` if the server does not speak HTTP/2.
+    /// Returns an HTTP/2 connection that has room for another stream, and connects if there is none. Returns
+    /// `None` if the server does not speak HTTP/2.
     async fn with_room(
         self: &Arc<Self>,
         api_server: &Arc<HealthMonitor>,
@@ -215,6 +229,7 @@ impl AgentPool {
                     open.last_request = Instant::now();
                     return Ok(Some(open.sender.clone()));
                 }
+                // An earlier attempt with the same settings has got HTTP/1.1 from the server.
                 if state.without_http2.as_ref().is_some_and(|known| known.has_settings_of(connector)) {
                     return Ok(None);
                 }
@@ -274,8 +289,11 @@ impl AgentPool {
         Ok(())
     }
 
-    /// Pings a connection, and checks the health of its API server. Returns when the connection has closed,
-    /// or should close because it is unused, dead, or at an unhealthy API server while another one is ready.
+    /// Watches over one HTTP/2 connection: pings it, and checks the health of the API server at its other
+    /// end.
+    ///
+    /// Returns when the connection has closed, or should close: it is unused, it is dead, or its API server
+    /// is unhealthy while another one is ready. Returning drops `driver`, which closes the connection.
     async fn keep_open(
         &self,
         sender: &Arc<Http2Sender>,
@@ -286,7 +304,9 @@ impl AgentPool {
         let mut health_checked_at = Instant::now();
         let mut has_request_failed = false;
         loop {
-            // Wait for the next regular ping. A failed request brings it forward, but only after a pause.
+            // Wait for the next regular ping. A failed request of the agent brings that ping forward, but not
+            // before the end of a pause. If a failure has caused the last ping, too, the pause is longer, so
+            // that many failures do not cause many pings.
             let pause = if has_request_failed { PING_INTERVAL - CHECK_PAUSE } else { CHECK_PAUSE };
             let next_failure = async {
                 sleep(pause).await;
@@ -302,11 +322,13 @@ impl AgentPool {
                 return;
             }
             if driver.ping().await == PingResult::TimedOut {
+                // The path is dead. The agent's HTTP/1.1 connections have no pings, so close the silent ones.
                 self.close_silent_since(pinged_at);
                 return;
             }
 
-            // A log flows without etcd, and cannot resume. So its connection stays at an unhealthy server.
+            // An API server without etcd still sends logs, and a client cannot resume a log. So a connection
+            // for logs stays open at an unhealthy API server.
             if self.is_for_logs {
                 continue;
             }
@@ -315,8 +337,11 @@ impl AgentPool {
                 continue;
             }
             health_checked_at = pinged_at;
-            // If all API servers are unhealthy, the watches are as well off here as on a new connection.
+
+            // The first check asks on this connection. The second can reach another API server. If that one
+            // is unhealthy, too, the watches would gain nothing from a new connection.
             if self.is_peer_unhealthy(sender).await && api_server.check().await == Health::Ready {
+                // The open watches then end without an error.
                 sender.mark_replaced();
                 return;
             }
