@@ -75,6 +75,8 @@ impl<'a> PodFacts<'a> {
         Self {
             spec,
             containers: init.chain(regular).chain(ephemeral).collect(),
+            // The kubelet notes in this annotation where it got the pod. Any source but the API server means
+            // a static pod.
             is_static: source.is_some_and(|source| source != "api"),
             is_deleted: metadata.is_some_and(|metadata| metadata.deletion_timestamp.is_some()),
             generation: metadata.map_or(0, |metadata| metadata.generation()),

@@ -14,48 +14,58 @@ use crate::pod::KUBELET_CONDITIONS;
 /// more, the condition may have changed twice while the kubelet was not connected.
 const MAX_LAG: i64 = 10;
 
-/// Returns the kubelet's status with what only the previous status has. `sandbox_time` is when the ready sandbox was
-/// created.
+/// Returns the kubelet's `report`, corrected with four things from `previous`, the status that clients got
+/// last: the pod IPs, the start time, the volume mounts, and the transition times of conditions.
+///
+/// A restarted kubelet has forgotten these. `sandbox_time` is when the pod's ready sandbox was created. The
+/// report is copied only if something changes.
 pub(super) fn restore<'a>(
-    base: &'a v1::PodStatus,
+    report: &'a v1::PodStatus,
     previous: Option<&v1::PodStatus>,
     sandbox_time: Option<Time>,
 ) -> Cow<'a, v1::PodStatus> {
-    let mut base = Cow::Borrowed(base);
-    let Some(previous) = previous else { return base };
+    let mut report = Cow::Borrowed(report);
+    let Some(previous) = previous else { return report };
 
+    // A restarted kubelet does not know the IPs of a finished pod.
     let has_lost_ips =
-        phase::is_terminal(base.phase()) && base.pod_i_ps.is_empty() && !previous.pod_i_ps.is_empty();
+        phase::is_terminal(report.phase()) && report.pod_i_ps.is_empty() && !previous.pod_i_ps.is_empty();
     if has_lost_ips {
-        let base = base.to_mut();
-        base.pod_ip.clone_from(&previous.pod_ip);
-        base.pod_i_ps.clone_from(&previous.pod_i_ps);
+        let report = report.to_mut();
+        report.pod_ip.clone_from(&previous.pod_ip);
+        report.pod_i_ps.clone_from(&previous.pod_i_ps);
     }
 
-    // A restarted kubelet gives a later start time to the same run of a pod. But after a reboot, the pod does
-    // begin again, and its sandbox comes after the new start time.
-    let is_same_run = phase::is_terminal(base.phase()) || is_later(base.start_time, sandbox_time);
-    let has_kubelet_restarted =
-        is_same_run && is_later(base.start_time, previous.start_time) && shares_container(&base, previous);
+    // A restarted kubelet gives a pod a later start time, which is wrong if the pod has not begun again. A
+    // finished pod has not. Nor has a pod whose sandbox is older than the new start time: after a reboot, the
+    // pod does begin again, but gets its sandbox after that time.
+    let is_finished = phase::is_terminal(report.phase());
+    let is_sandbox_older = is_later(report.start_time, sandbox_time);
+    let is_same_run = is_finished || is_sandbox_older;
+    let has_kubelet_restarted = is_same_run
+        && is_later(report.start_time, previous.start_time)
+        && shares_container(&report, previous);
     if has_kubelet_restarted {
-        base.to_mut().start_time = previous.start_time;
+        report.to_mut().start_time = previous.start_time;
     }
 
-    // The first pass only reads, so that a status with all its mounts is not copied.
-    if entry::all(&base).any(|container| lost_mounts(container, previous).is_some()) {
-        for container in entry::all_mut(base.to_mut()) {
+    // A restarted kubelet does not know the volume mounts of a static pod. Check before `to_mut`, so that a
+    // report with all its mounts is not copied.
+    if entry::all(&report).any(|container| lost_mounts(container, previous).is_some()) {
+        for container in entry::all_mut(report.to_mut()) {
             if let Some(mounts) = lost_mounts(container, previous) {
                 container.volume_mounts.clone_from(mounts);
             }
         }
     }
 
-    for index in 0..base.conditions.len() {
-        if let Some(earlier) = earlier_time(&base.conditions[index], previous, has_kubelet_restarted) {
-            base.to_mut().conditions[index].last_transition_time = Some(earlier);
+    // The kubelet notices most changes of a condition later than this server. The earlier time stays.
+    for index in 0..report.conditions.len() {
+        if let Some(earlier) = earlier_time(&report.conditions[index], previous, has_kubelet_restarted) {
+            report.to_mut().conditions[index].last_transition_time = Some(earlier);
         }
     }
-    base
+    report
 }
 
 /// The time of the same condition in the previous status, if the kubelet has only noticed that change later.

@@ -97,14 +97,17 @@ pub(crate) struct StatusInputs<'a> {
 }
 
 impl<'a> StatusInputs<'a> {
-    /// The inputs for a pod of which nothing else is known.
+    /// Returns the inputs for a pod of which only metadata and spec are known: it has no report of the
+    /// kubelet, no served status, and no state in the container runtime. Callers replace the fields that they
+    /// know.
     fn without_runtime(pod: &'a v1::Pod, now: Now) -> Self {
-        /// No rule reads its time.
+        /// A pod without sandboxes and containers. No rule reads the time at which it was requested.
         static EMPTY: LazyLock<RuntimePod> = LazyLock::new(|| RuntimePod::absent(Instant::now()));
         Self {
             pod,
             base: None,
             origin: BaseOrigin::LastKnown,
+            // So the empty `runtime` cannot contradict a report that the caller adds.
             is_base_newer: true,
             previous: None,
             runtime: &EMPTY,
@@ -112,6 +115,7 @@ impl<'a> StatusInputs<'a> {
             runtime_name: "",
             node_addresses: &[],
             expects_report: false,
+            // So a report of `Pending` may follow the phase `Running`.
             is_running_reported: true,
             probe_results: None,
             is_marked: false,
@@ -121,13 +125,16 @@ impl<'a> StatusInputs<'a> {
     }
 }
 
-/// Derives the pod's status.
+/// Derives the status to serve from the kubelet's report (`base`), the status that clients got last
+/// (`previous`), and the state in the container runtime.
 ///
-/// The same inputs give the same status, also if `previous` is that status.
+/// The result is stable: it stays the same if it is passed back as `previous`, with the other inputs
+/// unchanged.
 fn derive(inputs: &StatusInputs<'_>) -> v1::PodStatus {
     let facts = PodFacts::new(inputs.pod);
 
-    // A final phase no longer counts if the pod runs again.
+    // A pod in a final phase can run again, for example after a reboot. If it does, remove that phase from
+    // both statuses.
     let reopened_base = reboot::reopened_base(inputs, &facts);
     let reopened_previous = reboot::reopened_previous(inputs);
     let inputs = StatusInputs {
@@ -136,22 +143,29 @@ fn derive(inputs: &StatusInputs<'_>) -> v1::PodStatus {
         ..*inputs
     };
 
+    // Add to the report what a restarted kubelet has forgotten, and apply the rules.
     let base = restored_base(&inputs, &facts);
     let context = Context { inputs: StatusInputs { base: base.as_deref(), ..inputs }, facts: &facts };
     let mut status = context.status();
+
+    // The rest handles one contradiction: the result has a final phase, but also a running container.
     let runs_in_final_phase =
         phase::is_terminal(status.phase()) && entry::all(&status).any(entry::is_running);
     if !runs_in_final_phase {
         return status;
     }
 
-    // A container runs, so a final phase that was shown no longer holds. Start again without it.
+    // If clients already got a final phase, the running container disproves it. Derive the status again
+    // without that phase. This recurses only once, because `previous` is then not final.
     if let Some(previous) = inputs.previous
         && phase::is_terminal(previous.phase())
     {
         return derive(&StatusInputs { previous: Some(&reboot::reopened(previous)), ..inputs });
     }
-    // The control plane can end the pod of a lost node, and then only the runtime would report an exit.
+
+    // Otherwise, the final phase is new, as in an eviction, and waits until the container has exited. But
+    // suppose that the phase comes from the API server, and there is no runtime to ask. The control plane may
+    // have ended the pod of a lost node, and no exit would ever be reported. Then the phase does not wait.
     let will_learn_of_exit = inputs.has_runtime || inputs.origin != BaseOrigin::ApiServer;
     if will_learn_of_exit {
         phase::hold_back(&mut status, inputs.previous);
@@ -190,22 +204,27 @@ fn sandbox_time(runtime: &RuntimePod, facts: &PodFacts<'_>) -> Option<Time> {
     convert::time(sandboxes.filter_map(|sandbox| sandbox.created_at).min())
 }
 
-/// Whether only a new list of the runtime can confirm the derived `status`, or the kubelet's.
+/// Whether the runtime's containers must be listed again, because the kubelet may know a container that the
+/// last list lacks. `status` is the status that will be served.
 fn needs_list(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> bool {
-    let Some(base) = inputs.base else { return false };
+    // Only a report that has arrived after the last list can know more than that list.
+    let Some(report) = inputs.base else { return false };
     if !inputs.is_base_newer {
         return false;
     }
+    if runs_unknown_container(report, inputs.runtime) {
+        return true;
+    }
 
-    // The kubelet removes the containers of a finished pod.
-    let may_lack_containers = phase::is_terminal(status.phase());
+    // The kubelet removes the containers of a finished pod, so the list may rightly lack them.
+    let is_finished = phase::is_terminal(status.phase());
     let differs_from_list = |entry: &v1::ContainerStatus| {
-        let is_missing = !may_lack_containers && entry::names_unknown_container(entry, inputs.runtime);
-        let newest = inputs.runtime.named(entry.name()).next();
-        let is_other_attempt = newest.is_some_and(|newest| !entry::is_about(entry, newest));
-        is_missing || is_other_attempt
+        let is_missing_from_list = !is_finished && entry::names_unknown_container(entry, inputs.runtime);
+        let newest_listed = inputs.runtime.named(entry.name()).next();
+        let has_other_id = newest_listed.is_some_and(|newest| !entry::is_about(entry, newest));
+        is_missing_from_list || has_other_id
     };
-    runs_unknown_container(base, inputs.runtime) || entry::all(status).any(differs_from_list)
+    entry::all(status).any(differs_from_list)
 }
 
 /// Whether a status has a running container that the runtime does not.
@@ -221,22 +240,28 @@ struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// Returns the kubelet's status if nothing newer is known, and else a status with the newer facts.
+    /// Returns the kubelet's report if nothing newer is known, and else a status with the newer facts.
     fn status(&self) -> v1::PodStatus {
-        if let Some(base) = self.inputs.base
-            && self.has_nothing_to_add(base)
+        // If the runtime has nothing to add, only the status that clients got last can be newer than the
+        // report.
+        if let Some(report) = self.inputs.base
+            && self.has_nothing_to_add(report)
         {
-            let further_status = self.inputs.previous.filter(|previous| is_behind(base, previous));
-            let Some(further_status) = further_status else { return base.clone() };
-            // Without a runtime, a report from before the kubelet began the pod has nothing to build on.
-            if !self.inputs.has_runtime && base.start_time.is_none() {
-                return further_status.clone();
+            let Some(last_served) = self.inputs.previous else { return report.clone() };
+            if !is_behind(report, last_served) {
+                return report.clone();
+            }
+            // The report is late. If it is from before the kubelet began the pod, and there is no runtime
+            // either, there is nothing to build a status on.
+            if !self.inputs.has_runtime && report.start_time.is_none() {
+                return last_served.clone();
             }
         }
 
+        // Derive the status of each container from the source that knows its furthest state.
         let containers = containers::derive(self, |name| choice::choose(&self.inputs, name));
         match self.inputs.base {
-            Some(base) if self.is_base_current(base, &containers) => base.clone(),
+            Some(report) if self.is_base_current(report, &containers) => report.clone(),
             _ => self.compose(containers),
         }
     }
@@ -252,7 +277,9 @@ impl<'a> Context<'a> {
         !has_runtime || (is_idle && runtime.is_absent()) || (is_rejected && !runtime.is_running())
     }
 
-    /// Edits the kubelet's status, or an empty one, so that it has these containers and what follows from them.
+    /// Builds a pod's status with these container statuses, and with the phase, conditions and addresses that
+    /// follow from them. It starts from a copy of the kubelet's report, or from an empty status if there is
+    /// none.
     fn compose(&self, containers: Vec<DerivedContainer<'_>>) -> v1::PodStatus {
         let phase = phase::phase(self, &containers);
         let mut status = self.inputs.base.cloned().unwrap_or_else(convert::empty_status);
@@ -266,10 +293,12 @@ impl<'a> Context<'a> {
         status.start_time = self.start_time();
         status.observed_generation = self.observed_generation();
 
-        // Fill in what a report would have.
+        // Fill in the fields that the kubelet would have reported.
         if status.qos_class().is_empty() {
             status.qos_class = convert::text(self.unreported_qos_class());
         }
+        // Only some versions of the kubelet report the pod's resources. So compute them only if there is no
+        // report and none will come. Otherwise, they could vanish with the first report.
         if !self.follows_kubelet() {
             let resources = pod_resources::pod_resources(self.facts);
             status.allocated_resources = resources.requests.clone();

@@ -4,29 +4,33 @@ use std::net::IpAddr;
 
 use super::{Context, v1};
 
-/// The pod's addresses. `None` if it keeps those that the last status shows.
+/// Returns the pod IPs to serve. `None` means that nothing new is known, so the pod keeps the IPs that it
+/// has.
 pub(super) fn pod_ips(context: &Context<'_>) -> Option<Vec<IpAddr>> {
     let host_ips = host_ips(context);
     if context.facts.spec.host_network() {
         return host_network_ips(context, &host_ips);
     }
-    // Without an active sandbox the pod keeps its addresses: it has ended, or its next sandbox is being created.
-    let active = context.inputs.runtime.active_sandbox()?;
 
-    // The kubelet's choice and order depend on its flags, so known addresses stay while the sandbox has them.
+    // Without a ready sandbox, the pod has ended, or its next sandbox is being created.
+    let sandbox = context.inputs.runtime.active_sandbox()?;
+
+    // Which IPs of a sandbox the kubelet shows, and in which order, depends on its flags. So prefer the IPs
+    // in its report, and then those that clients got last, as long as the sandbox has them.
     for status in [context.inputs.base, context.inputs.previous].into_iter().flatten() {
-        let known = ips_in(status);
+        let status_ips = ips_in(status);
         // A sandbox without addresses contradicts nothing.
-        let fits_sandbox = active.ips.is_empty() || known.iter().all(|ip| active.ips.contains(ip));
-        if !known.is_empty() && fits_sandbox {
-            return Some(known);
+        let fits_sandbox = sandbox.ips.is_empty() || status_ips.iter().all(|ip| sandbox.ips.contains(ip));
+        if !status_ips.is_empty() && fits_sandbox {
+            return Some(status_ips);
         }
     }
 
-    if active.ips.is_empty() {
+    // No status has usable IPs, so choose among those of the sandbox.
+    if sandbox.ips.is_empty() {
         return None;
     }
-    Some(one_per_family(&active.ips, host_ips.first()))
+    Some(one_per_family(&sandbox.ips, host_ips.first()))
 }
 
 /// The addresses of a pod on the node's network: those of the node.

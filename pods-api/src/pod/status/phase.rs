@@ -23,24 +23,31 @@ pub(super) fn is_terminal(phase: &str) -> bool {
     matches!(phase, SUCCEEDED | FAILED)
 }
 
-/// Returns the furthest phase that was reported or shown, or the next one if the containers prove it.
+/// Returns the phase to serve.
+///
+/// That is the furthest of three phases: the one that the kubelet has reported, the one that clients got
+/// last, and the one that the containers prove.
 pub(super) fn phase(context: &Context<'_>, containers: &[DerivedContainer<'_>]) -> &'static str {
-    let reported = context.inputs.base.map_or("", v1::PodStatus::phase);
-    let shown = context.inputs.previous.map_or("", v1::PodStatus::phase);
-    for known in [reported, shown] {
-        match known {
+    let reported_phase = context.inputs.base.map_or("", v1::PodStatus::phase);
+    let served_phase = context.inputs.previous.map_or("", v1::PodStatus::phase);
+
+    // A final phase stays. If both are final, the kubelet's counts.
+    for phase in [reported_phase, served_phase] {
+        match phase {
             SUCCEEDED => return SUCCEEDED,
             FAILED => return FAILED,
             _ => {}
         }
     }
 
+    // The containers can prove the end of the pod before the kubelet reports it.
     if let Some(end) = final_phase(containers)
         && is_end_certain(context, containers, end)
     {
         return end;
     }
-    if reported == RUNNING || shown == RUNNING || has_started(context, containers) {
+
+    if reported_phase == RUNNING || served_phase == RUNNING || has_started(context, containers) {
         RUNNING
     } else {
         PENDING
@@ -73,26 +80,29 @@ fn has_run(entry: &v1::ContainerStatus) -> bool {
     ContainerProgress::of_entry(entry) > ContainerProgress::Waiting || entry::last_terminated(entry).is_some()
 }
 
-/// Whether serving `base` would undo a final phase, `Running` or `Initialized`. For example, the kubelet can
-/// miss the whole run of a short job, and still report `Pending`.
+/// Whether the kubelet's `report`, served as it is, would undo progress that clients have seen: a final
+/// phase, the phase `Running`, or the condition `Initialized`.
+///
+/// For example, the kubelet can miss the whole run of a short job, and still report `Pending`.
 pub(super) fn is_taken_back(
     context: &Context<'_>,
-    base: &v1::PodStatus,
+    report: &v1::PodStatus,
     containers: &[DerivedContainer<'_>],
 ) -> bool {
-    let Some(shown) = context.inputs.previous else { return false };
-    if is_terminal(base.phase()) {
+    let Some(last_served) = context.inputs.previous else { return false };
+    // No progress goes beyond a final phase, so such a report undoes nothing.
+    if is_terminal(report.phase()) {
         return false;
     }
-    if is_terminal(shown.phase()) {
+    if is_terminal(last_served.phase()) {
         return true;
     }
 
-    let returns_to_pending = shown.phase() == RUNNING && base.phase() == PENDING;
+    let returns_to_pending = last_served.phase() == RUNNING && report.phase() == PENDING;
     if returns_to_pending && !may_be_pending_again(context, containers) {
         return true;
     }
-    is_initialized(shown) && !is_initialized(base)
+    is_initialized(last_served) && !is_initialized(report)
 }
 
 /// Whether a report may take a running pod back to `Pending`. The kubelet must have reported `Running`
@@ -147,31 +157,51 @@ fn final_exit_code(container: &DerivedContainer<'_>) -> Option<i32> {
     if spec.restarts_after(exit) { None } else { Some(exit.exit_code()) }
 }
 
-/// Whether the pod will end in the final phase that its containers give it now. If not, the kubelet's report decides.
+/// Whether the pod is certain to end in `phase`, which is the final phase that its exit codes give it now.
+///
+/// If so, this server shows that phase before the kubelet does. If not, it waits for the kubelet's report.
 fn is_end_certain(context: &Context<'_>, containers: &[DerivedContainer<'_>], phase: &str) -> bool {
-    let StatusInputs { runtime, has_runtime, base, origin, .. } = context.inputs;
+    let StatusInputs { runtime, has_runtime, base: report, origin, .. } = context.inputs;
     let facts = context.facts;
-    // The runtime can still correct an exit that only an event has reported.
-    if !has_runtime || runtime.containers().iter().any(|it| it.state != RunState::Exited) {
+
+    // Only the container runtime can prove that nothing runs.
+    if !has_runtime {
+        return false;
+    }
+    // The runtime itself must show each container as exited. An event of an exit is not enough, because the
+    // runtime can still correct that exit.
+    let have_all_exited = runtime.containers().iter().all(|it| it.state == RunState::Exited);
+    if !have_all_exited {
         return false;
     }
 
-    let may_continue = may_continue(context, containers);
-    let has_sandbox = runtime.active_sandbox().is_some();
-    if base.is_none() {
-        // A read can miss a container that began just before the sandbox ended. But a static pod may never get a report.
-        return !may_continue || (facts.is_static && !has_sandbox);
+    let may_start_container = may_continue(context, containers);
+    let has_ready_sandbox = runtime.active_sandbox().is_some();
+    if report.is_none() {
+        // A static pod may never get a report to wait for, so it ends with its sandbox.
+        if facts.is_static && !has_ready_sandbox {
+            return true;
+        }
+        // For other pods, the end of the sandbox proves nothing: the last read of the runtime can have missed
+        // a container, such as a sidecar, that started just before.
+        return !may_start_container;
     }
 
-    let may_start_over = !has_sandbox && facts.spec.restart_policy() != "Never";
-    if may_continue || may_start_over {
+    // The kubelet can start another container, or run the pod again in a new sandbox.
+    let may_get_new_sandbox = !has_ready_sandbox && facts.spec.restart_policy() != "Never";
+    if may_start_container || may_get_new_sandbox {
         return false;
     }
-    // A pod that the kubelet stops has failed, whatever its exit codes. The API server learns of that only afterwards.
-    let may_be_evicted = origin == BaseOrigin::ApiServer || facts.spec.active_deadline_seconds.is_some();
-    if phase == SUCCEEDED && may_be_evicted {
+
+    // If the kubelet stops a pod, the pod has failed even if all its exit codes are 0. The kubelet does that
+    // at the pod's deadline, and in an eviction. The API server learns of an eviction only after the exits.
+    let has_deadline = facts.spec.active_deadline_seconds.is_some();
+    let is_report_from_api_server = origin == BaseOrigin::ApiServer;
+    if phase == SUCCEEDED && (has_deadline || is_report_from_api_server) {
         return false;
     }
+
+    // The phase must not rest on an exit that neither the runtime nor the kubelet has seen.
     !containers.iter().any(has_unconfirmed_exit)
 }
 

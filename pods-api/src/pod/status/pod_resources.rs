@@ -11,9 +11,12 @@ use crate::wire::Quantity;
 
 type Amounts = BTreeMap<String, Quantity>;
 
-/// The greatest amounts that the pod's containers need at the same time. Amounts in the spec of the pod itself replace
-/// them.
+/// Returns the limits and requests of the pod as a whole.
+///
+/// For each resource, that is the greatest amount that the containers need at the same time. If
+/// `spec.resources` of the pod has an amount for the resource, that one counts instead.
 pub(super) fn pod_resources(facts: &PodFacts<'_>) -> v1::ResourceRequirements {
+    // `list` selects either the limits or the requests.
     let total_of = |list: fn(&v1::ResourceRequirements) -> &ResourceList| {
         let mut total = needed(facts, list);
         if let Some(pod_level) = &facts.spec.resources {
@@ -31,15 +34,15 @@ pub(super) fn pod_resources(facts: &PodFacts<'_>) -> v1::ResourceRequirements {
     }
 }
 
-/// The greatest amounts that the containers need at the same time.
-///
-/// An init container runs together with the sidecars before it. The regular containers run together with all sidecars.
+/// Returns, for each resource, the greatest amount that the containers need at the same time. `list` selects
+/// either the limits or the requests of a container.
 fn needed(facts: &PodFacts<'_>, list: fn(&v1::ResourceRequirements) -> &ResourceList) -> Amounts {
     let amounts_of = |container: &SpecContainer<'_>| match container.resources {
         Some(resources) => amounts(list(resources)).collect(),
         None => Amounts::new(),
     };
 
+    // Init containers run one at a time, each together with the sidecars that precede it in the spec.
     let mut peak = Amounts::new();
     let mut sidecars = Amounts::new();
     for container in &facts.containers {
@@ -50,6 +53,7 @@ fn needed(facts: &PodFacts<'_>, list: fn(&v1::ResourceRequirements) -> &Resource
         }
     }
 
+    // Afterwards, the regular containers run together with all sidecars.
     let mut after_init = sidecars;
     for container in facts.with_role(Role::Regular) {
         after_init = sum(&after_init, amounts_of(container));

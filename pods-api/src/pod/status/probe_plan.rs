@@ -58,15 +58,22 @@ pub(crate) enum ProbeAction {
     Grpc { service: String, has_tls: bool },
 }
 
-/// Plans the probes of a pod that is served with `status`. `report` is the kubelet's status as it has arrived.
+/// Plans the probes that this server runs for a pod while the kubelet's reports cannot arrive: at most one
+/// for each container.
+///
+/// `status` is the status that will be served, and `report` is the kubelet's last status, unedited. The plan
+/// also says whether that report confirms the served readiness, in which case the caller may end the probes.
 pub(super) fn plan(
     inputs: &StatusInputs<'_>,
     report: Option<&v1::PodStatus>,
     status: &v1::PodStatus,
 ) -> ProbePlan {
     let facts = PodFacts::new(inputs.pod);
-    let mut plan = ProbePlan { is_confirmed: inputs.origin != BaseOrigin::LastKnown, ..ProbePlan::default() };
-    // Of the init containers, only sidecars can have probes and hooks.
+    // A report confirms the readiness if its source is connected, and it agrees on every container.
+    let is_source_connected = inputs.origin != BaseOrigin::LastKnown;
+    let mut plan = ProbePlan { is_confirmed: is_source_connected, ..ProbePlan::default() };
+
+    // The init containers are included because sidecars can have probes and hooks.
     for spec in facts.spec.init_containers.iter().chain(&facts.spec.containers) {
         let Some(served) = entry::find(Some(status), spec.name()) else { continue };
         let reported = entry::find(report, spec.name());
@@ -74,14 +81,19 @@ pub(super) fn plan(
             plan.is_confirmed = false;
         }
 
+        // Skip a container whose readiness depends on no probe now.
         let Some(kind) = next_probe_kind(spec, served) else { continue };
         let probe = spec_probe(spec, kind, &facts)
             .and_then(|probe| RunningContainer::find(inputs, &facts, spec, status)?.probe(kind, probe));
         match probe {
             Some(probe) => {
+                // The probe's result starts from what clients see. A startup probe is planned only while it
+                // has not passed.
                 let is_shown_passed = kind == ProbeKind::Readiness && served.ready();
                 plan.probes.push((probe, is_shown_passed));
             }
+            // The container depends on something that this server cannot run, such as an exec probe or a
+            // hook.
             None => plan.unsupported += 1,
         }
     }
@@ -136,7 +148,8 @@ struct RunningContainer<'a> {
 }
 
 impl<'a> RunningContainer<'a> {
-    /// Finds the container that `status` shows for `spec`. `None` unless it runs in the ready sandbox.
+    /// Finds the runtime's container that `status` shows for `spec`, and the IPs at which it may be probed.
+    /// Returns `None` unless it runs in the pod's ready sandbox.
     fn find(
         inputs: &StatusInputs<'a>,
         facts: &PodFacts<'_>,
@@ -151,6 +164,9 @@ impl<'a> RunningContainer<'a> {
                 && container.sandbox == sandbox.id
         })?;
 
+        // Probes may go only to the pod's own IPs. So an IP of the status counts only if the sandbox has it,
+        // too. A pod on the node's network has the node's IPs, which are not checked here. If the runtime
+        // says that the sandbox has a network of its own, that overrides the spec.
         let is_host_network = facts.spec.host_network() && sandbox.network != Some(SandboxNetwork::Pod);
         let served_ips = status.pod_i_ps.iter().filter_map(|pod| pod.ip().parse().ok());
         let ips = served_ips.filter(|ip| is_host_network || sandbox.ips.contains(ip)).collect();
@@ -159,11 +175,13 @@ impl<'a> RunningContainer<'a> {
 
     /// Turns a probe of the spec into one that this server can run, with the defaults of Kubernetes.
     ///
-    /// Returns `None` for an exec probe, for another host, and for a protocol of a later Kubernetes.
+    /// Returns `None` if it cannot run the probe: an exec probe, a protocol of a later Kubernetes, an invalid
+    /// port, a host other than the pod itself, or a container without a pod IP or a start time.
     fn probe(&self, kind: ProbeKind, probe: &v1::Probe) -> Option<ContainerProbe> {
         let ProbeRequest { action, host, port } = self.request(probe.handler.as_ref()?)?;
         let port = u16::try_from(port).ok().filter(|port| *port > 0)?;
 
+        // Find the IP to connect to. Host names other than `localhost` are not resolved.
         let pod_ip = *self.ips.first()?;
         let is_localhost = host.eq_ignore_ascii_case("localhost");
         let ip = match host {
@@ -171,12 +189,16 @@ impl<'a> RunningContainer<'a> {
             _ if is_localhost => Ipv4Addr::LOCALHOST.into(),
             _ => host.parse::<IpAddr>().ok()?,
         };
+        // This server connects from the node's network, so a loopback IP reaches only a pod on that network.
         let is_own_address = self.ips.contains(&ip) || (self.is_host_network && ip.is_loopback());
         if !is_own_address {
             return None;
         }
+        // For such a pod, the prober checks that the node still has this IP. A loopback IP would prove
+        // nothing, so the pod IP takes its place.
         let node_ip = if ip.is_loopback() { pod_ip } else { ip };
 
+        // A field that is not set is 0, and gets its default.
         let positive_or = |value: i32, default| if value > 0 { value.unsigned_abs() } else { default };
         let seconds_or = |value, default| Duration::from_secs(positive_or(value, default).into());
         Some(ContainerProbe {
@@ -195,9 +217,12 @@ impl<'a> RunningContainer<'a> {
         })
     }
 
-    /// Reads the handler of a probe. `None` for an exec probe, an unknown port, or an unknown protocol.
+    /// Returns what the handler of a probe sends, and to which host and port. Returns `None` for an exec
+    /// probe, a port name that the container lacks, and an unknown protocol.
     fn request<'h>(&self, handler: &'h v1::ProbeHandler) -> Option<ProbeRequest<'h>> {
         if let Some(get) = &handler.http_get {
+            // `is_second` is false for the first value and for an empty field, and `None` for an unknown
+            // value.
             let action = ProbeAction::Http {
                 path: get.path().to_owned(),
                 headers: get.http_headers.clone(),
@@ -212,6 +237,7 @@ impl<'a> RunningContainer<'a> {
         } else if let Some(grpc) = &handler.grpc {
             let has_tls = is_second(grpc.mode(), ["Plaintext", "TLS"])?;
             let action = ProbeAction::Grpc { service: grpc.service().to_owned(), has_tls };
+            // A gRPC probe has no host, and an empty one means the pod IP.
             Some(ProbeRequest { action, host: "", port: grpc.port() })
         } else {
             None

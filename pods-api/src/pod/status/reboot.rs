@@ -15,11 +15,15 @@ use crate::pod::reported::KUBELET_DISRUPTION_REASON;
 use crate::pod::{BaseOrigin, Now, SourcePod, shows_running_container, status_of};
 use crate::wire::{PodView, with_future_fields};
 
-/// Corrects a saved pod before anything else uses it.
+/// Corrects the status of a pod that an earlier process has saved, before anything else uses it.
 ///
-/// After a reboot, its running containers have ended. And versions up to 0.2 saved a static pod that ran again in the
-/// final phase of its last shutdown.
+/// A status with a running container is wrong in two cases. Any other pod is returned as it is.
+///
+/// - The node has rebooted since, so the container has ended.
+/// - It is a static pod in a final phase. If a static pod ran again after a shutdown of the node, versions up
+///   to 0.2 saved it with the final phase of that shutdown.
 pub(crate) fn revise_saved(saved: SourcePod, has_rebooted: bool, now: Now) -> SourcePod {
+    // Rule out most pods without decoding them.
     let may_be_wrong = has_rebooted || PodView::of_metadata(&saved.pod).is_static();
     if !may_be_wrong || !shows_running_container(&saved.pod) {
         return saved;
@@ -28,15 +32,18 @@ pub(crate) fn revise_saved(saved: SourcePod, has_rebooted: bool, now: Now) -> So
     let mut status = pod.status.take().unwrap_or_default();
     let facts = PodFacts::new(&pod);
 
-    let has_old_final_phase = facts.is_static && phase::is_terminal(status.phase());
-    if !has_old_final_phase && !has_rebooted {
+    let has_wrong_final_phase = facts.is_static && phase::is_terminal(status.phase());
+    if !has_wrong_final_phase && !has_rebooted {
         return saved;
     }
-    if has_old_final_phase {
+    if has_wrong_final_phase {
+        // Remove the final phase, and the reasons for it.
         status = reopened(&status);
     }
 
-    // A boot says the same as a runtime that was just found empty.
+    // Derive the status again, with the saved one as the kubelet's report. The runtime in these inputs is
+    // empty. After a reboot, it counts and is newer than the report, so the rules end all running containers.
+    // Without a reboot, it does not count, and the containers stay as they are.
     let inputs = StatusInputs {
         base: Some(&status),
         has_runtime: has_rebooted,
@@ -45,6 +52,8 @@ pub(crate) fn revise_saved(saved: SourcePod, has_rebooted: bool, now: Now) -> So
     };
     let context = Context { inputs, facts: &facts };
     let revised = context.compose(containers::derive(&context, |name| choose(&inputs, name)));
+
+    // Decoding has dropped the fields of a newer Kubernetes, so copy them from the saved status.
     let encoded = with_future_fields(&revised.encode_to_vec(), status_of(&saved.pod).unwrap_or_default());
     saved.with_status(&encoded)
 }
@@ -76,27 +85,38 @@ pub(super) fn reopened_previous(inputs: &StatusInputs<'_>) -> Option<v1::PodStat
     if runs_again(previous, inputs.runtime, None) { Some(reopened(previous)) } else { None }
 }
 
-/// Whether a status has a final phase, and the runtime or the `shown` status has a container of a later run.
-fn runs_again(status: &v1::PodStatus, runtime: &RuntimePod, shown: Option<&v1::PodStatus>) -> bool {
+/// Whether `status` has a final phase, but the pod has begun to run again since, as after a reboot.
+///
+/// The proof is a container that came after the one with the same name in `status`. It can be in the runtime,
+/// or in `last_served`, which is the status that clients got last.
+fn runs_again(status: &v1::PodStatus, runtime: &RuntimePod, last_served: Option<&v1::PodStatus>) -> bool {
     if !phase::is_terminal(status.phase()) {
         return false;
     }
 
-    let unfinished = shown.filter(|shown| !phase::is_terminal(shown.phase()));
-    for last in entry::all(status) {
-        let mut shown_entry = entry::find(unfinished, last.name());
-        if let Some(newest) = runtime.named(last.name()).next() {
-            if has_ended_with(status, newest, runtime) {
-                // This container belongs to the run that has ended, so its shown entry proves nothing either.
-                shown_entry = shown_entry.filter(|shown| !entry::is_about(shown, newest));
-            } else if is_later_attempt(newest, last) {
-                return true;
-            }
-        }
-        if let Some(shown) = shown_entry
-            && shown.container_id() != last.container_id()
-            && is_ahead(shown, last)
+    // A served status that is final itself shows no new run.
+    let last_served = last_served.filter(|served| !phase::is_terminal(served.phase()));
+    for final_entry in entry::all(status) {
+        let newest = runtime.named(final_entry.name()).next();
+        // A final status can omit a container of its own run, such as a sidecar. That container proves no new
+        // run, neither in the runtime nor in the served status.
+        let of_finished_run = newest.filter(|newest| has_ended_with(status, newest, runtime));
+
+        // Does the runtime have a later container?
+        if let Some(newest) = newest
+            && of_finished_run.is_none()
+            && is_later_attempt(newest, final_entry)
         {
+            return true;
+        }
+
+        // Have clients seen a later container?
+        let Some(served_entry) = entry::find(last_served, final_entry.name()) else { continue };
+        if of_finished_run.is_some_and(|container| entry::is_about(served_entry, container)) {
+            continue;
+        }
+        let is_other_container = served_entry.container_id() != final_entry.container_id();
+        if is_other_container && is_ahead(served_entry, final_entry) {
             return true;
         }
     }

@@ -56,34 +56,48 @@ impl ContainerSize {
     }
 }
 
-/// Finds the size of the runtime's newest container. It is empty while no source has it.
+/// Returns the size, that is `resources` and `allocatedResources`, for the status of `newest`, which is the
+/// runtime's newest container for `spec`.
+///
+/// The runtime knows only some of the values. So the size is taken whole from a status or from the spec, and
+/// the runtime's values only decide from which. The result is empty while no size is known.
 pub(super) fn size(
     context: &Context<'_>,
     spec: &SpecContainer<'_>,
     newest: &Container,
     is_running: bool,
 ) -> ContainerSize {
-    let mut wanted = ContainerSize::of_spec(spec);
+    let mut spec_size = ContainerSize::of_spec(spec);
     if !context.follows_kubelet() {
-        // No report will come, so this server does what a kubelet does.
+        // No report will come, so do what a kubelet does: show the spec, with the runtime's values for a
+        // running container.
         if is_running {
-            wanted.resources = wanted.resources.map(|resources| with_actual_values(&resources, newest));
+            spec_size.resources = spec_size.resources.map(|resources| with_actual_values(&resources, newest));
         }
-        return wanted;
+        return spec_size;
     }
 
     let reported = entry::find(context.inputs.base, spec.name);
-    let shown = entry::find(context.inputs.previous, spec.name);
-    let own_size = |entry: Option<&v1::ContainerStatus>| {
+    let last_served = entry::find(context.inputs.previous, spec.name);
+    let size_of_newest_in = |entry: Option<&v1::ContainerStatus>| {
         entry.filter(|entry| entry::is_about(entry, newest)).and_then(ContainerSize::of_entry)
     };
-    // The runtime's values can be older than this report, because its lists do not show a resize.
-    if let Some(size) = own_size(reported) {
+
+    // If the kubelet has reported a size for this very container, it counts even if the runtime's values
+    // differ. Those can be older, because the runtime's lists do not show a resize.
+    if let Some(size) = size_of_newest_in(reported) {
         return size;
     }
 
-    let fitting = candidate_sizes(context, spec, wanted, reported).into_iter().find(|size| size.fits(newest));
-    fitting.or_else(|| own_size(shown)).unwrap_or_default()
+    // Otherwise, the container has the size of the one before, or that of the spec. Take the first candidate
+    // that the runtime's values do not contradict.
+    let candidates = candidate_sizes(context, spec, spec_size, reported);
+    if let Some(size) = candidates.into_iter().find(|size| size.fits(newest)) {
+        return size;
+    }
+
+    // If none fits, the container keeps the size that clients got last.
+    size_of_newest_in(last_served).unwrap_or_default()
 }
 
 /// The sizes that a new container can have, the likeliest first: those that were reported and shown for its
