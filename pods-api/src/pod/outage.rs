@@ -79,6 +79,23 @@ enum ReportState {
     NoMirror { has_sandbox: bool },
 }
 
+/// The wait of a static pod for a report in its mirror.
+#[derive(Debug, Clone, Copy)]
+enum MirrorWait {
+    Until(Instant),
+    Over,
+}
+
+impl MirrorWait {
+    /// When the wait ends. `None` if it is over.
+    fn end(self) -> Option<Instant> {
+        match self {
+            Self::Until(end) => Some(end),
+            Self::Over => None,
+        }
+    }
+}
+
 /// Whether the reports of the whole node arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NodeState {
@@ -123,8 +140,8 @@ pub(super) struct Outage {
     relies_on_api_server: bool,
     node: NodeEvidence,
     pods: BTreeMap<PodUid, ProbedPod>,
-    /// The static pods without a report. Each has the end of its [`MIRROR_TIME`], or `None` after that.
-    mirrorless: BTreeMap<PodUid, Option<Instant>>,
+    /// The static pods without a report. Each waits for [`MIRROR_TIME`].
+    mirrorless: BTreeMap<PodUid, MirrorWait>,
     /// Whether `report` is out of date.
     has_changes: bool,
     /// The `readiness` thread, the source `apiserver`, `doctor` and the metrics read this.
@@ -172,8 +189,8 @@ impl Outage {
     fn end_mirror_waits(&mut self, now: Instant) -> bool {
         let mut has_ended_wait = false;
         for wait in self.mirrorless.values_mut() {
-            if wait.is_some_and(|end| end <= now) {
-                *wait = None;
+            if wait.end().is_some_and(|end| end <= now) {
+                *wait = MirrorWait::Over;
                 has_ended_wait = true;
             }
         }
@@ -181,11 +198,16 @@ impl Outage {
     }
 
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.mirrorless.values().flatten().copied().chain(self.stage.end()).min()
+        self.mirrorless.values().filter_map(|wait| wait.end()).chain(self.stage.end()).min()
     }
 
-    /// Decides whether the report of a pod has its current readiness. Returns `None` if so, and else what replaces it.
+    /// Decides whether the kubelet's last report of a pod (`base`) still has the pod's current readiness.
+    ///
+    /// Returns `None` if it has. Otherwise, returns why not, and the results of probes that replace it.
     /// `shown` is the encoded Pod that clients got last.
+    ///
+    /// A report is *marked* if the node controller has set the pod's `Ready` to false, because it did not
+    /// hear from the kubelet.
     pub(super) fn probing(
         &mut self,
         pod: &SourcePod,
@@ -194,32 +216,40 @@ impl Outage {
         runtime: Option<&RuntimePod>,
         now: Instant,
     ) -> Option<Probing> {
+        // The readiness of all pods in the API server decides whether the Node is polled.
         self.node.set_pod(&pod.uid, self.written_readiness(base));
 
         let report_state = self.report_state(pod, base, shown, runtime, now);
-        let known = self.pods.get(&pod.uid);
+        let probed_pod = self.pods.get(&pod.uid);
         let state = match (report_state, self.node_state()) {
             (ReportState::Finished, _) => return None,
+            // The Node's `Ready` is `Unknown`, so no pod gets a report.
             (_, NodeState::CutOff) => ProbingState::Missing(MissingReport::CutOff),
             (ReportState::NoMirror { has_sandbox }, _) => {
                 ProbingState::Missing(MissingReport::NoMirror { has_sandbox })
             }
+            // The pod is marked, and the Node does not show that the kubelet is back.
             (ReportState::Marked, _) if self.node.readiness != NodeReadiness::Reported => {
                 ProbingState::Missing(MissingReport::Marked)
             }
             (_, NodeState::Outage) => ProbingState::Outage,
-            (_, NodeState::Unsettled) if known.is_some_and(|pod| pod.was_in_outage) => {
+            // After an outage, the probes continue until the kubelet's report agrees with them.
+            (_, NodeState::Unsettled) if probed_pod.is_some_and(|pod| pod.was_in_outage) => {
                 ProbingState::Confirming
             }
+            // The kubelet is back, and only the mark has remained.
             (ReportState::Marked, NodeState::Healthy | NodeState::Unsettled) => ProbingState::OldMark,
             (ReportState::Plain, NodeState::Healthy | NodeState::Unsettled) => return None,
         };
 
+        // Apart from an old mark, such a report is current, so the kubelet's own results count. In the other
+        // states, those of this server's probes do.
         let results = if state == ProbingState::OldMark {
             results_of_kubelet(base.map_or(&[], |base| &base.status.pod))
         } else {
-            known.iter().flat_map(|pod| &pod.probes).filter_map(ProbeTally::result).collect()
+            probed_pod.iter().flat_map(|pod| &pod.probes).filter_map(ProbeTally::result).collect()
         };
+        // If the probes are turned off, clients see the mark as kubectl does, except around an outage.
         let may_ignore_mark = self.has_prober || self.stage != OutageStage::Healthy;
         Some(Probing { results, ignores_mark: may_ignore_mark && has_mark(base), state })
     }
@@ -252,7 +282,11 @@ impl Outage {
         }
     }
 
-    /// Finds out what the last report of a pod shows. Also starts and ends the pod's wait for a mirror.
+    /// Classifies the kubelet's last report of a pod (`base`). `shown` is the encoded Pod that clients got
+    /// last.
+    ///
+    /// A static pod gets its reports through its mirror pod. The first call that finds no report there starts
+    /// a wait of [`MIRROR_TIME`], and only calls after that wait return [`ReportState::NoMirror`].
     fn report_state(
         &mut self,
         pod: &SourcePod,
@@ -261,26 +295,35 @@ impl Outage {
         runtime: Option<&RuntimePod>,
         now: Instant,
     ) -> ReportState {
+        // The wait is put back below only if the pod still lacks its mirror. Each return before that ends it.
         let earlier_wait = self.mirrorless.remove(&pod.uid);
-        // The kubelet stops the sandbox of a finished pod. After a graceful node shutdown, it can start a new one.
-        let is_stopped = runtime.is_none_or(|runtime| runtime.active_sandbox().is_none());
-        if is_stopped && shown.is_some_and(has_final_phase) {
+
+        // The kubelet stops the sandbox of a finished pod. The phase alone is not enough: after a graceful
+        // node shutdown, the kubelet can run such a pod again in a new sandbox.
+        let lacks_ready_sandbox = runtime.is_none_or(|runtime| runtime.active_sandbox().is_none());
+        if lacks_ready_sandbox && shown.is_some_and(has_final_phase) {
             return ReportState::Finished;
         }
-        let runtime = match runtime {
-            Some(runtime) if self.lacks_mirror(pod, base) => runtime,
-            _ if has_mark(base) => return ReportState::Marked,
-            _ => return ReportState::Plain,
+
+        // The usual case: the pod does not lack a mirror. Without a runtime, a missing mirror is ignored,
+        // too.
+        let Some(runtime) = runtime.filter(|_| self.lacks_mirror(pod, base)) else {
+            // The mark is the `Ready=False` that the node controller sets if it does not hear from the
+            // kubelet.
+            return if has_mark(base) { ReportState::Marked } else { ReportState::Plain };
         };
 
-        // The wait is `None` once it is over.
-        let wait = earlier_wait.unwrap_or(Some(now + MIRROR_TIME));
+        let wait = earlier_wait.unwrap_or(MirrorWait::Until(now + MIRROR_TIME));
         self.mirrorless.insert(pod.uid.clone(), wait);
+
+        // Without a report, the phase of a finished pod can stay `Running`. So the pod counts as finished if
+        // it has had containers, and its sandbox has stopped.
+        if lacks_ready_sandbox && !runtime.containers().is_empty() {
+            return ReportState::Finished;
+        }
         match wait {
-            // Without a report, the phase of a finished pod can stay `Running`.
-            _ if is_stopped && !runtime.containers().is_empty() => ReportState::Finished,
-            Some(_) => ReportState::Plain,
-            None => ReportState::NoMirror { has_sandbox: !runtime.is_absent() },
+            MirrorWait::Until(_) => ReportState::Plain,
+            MirrorWait::Over => ReportState::NoMirror { has_sandbox: !runtime.is_absent() },
         }
     }
 
@@ -297,7 +340,10 @@ impl Outage {
         could_have_mirror && !has_report && PodView::of_metadata(&pod.pod).is_static()
     }
 
-    /// Starts, replaces or stops the probes of a pod, after a decision that had `probing` and has made `plan`.
+    /// Starts, replaces or stops this server's probes of a pod, after the pod's status has been decided.
+    ///
+    /// `probing` says why the kubelet's report lacks the current readiness, and `plan` has the probes that
+    /// the decision asks for. If either is `None`, the pod needs no probes.
     pub(super) fn follow(&mut self, uid: &PodUid, probing: Option<&Probing>, plan: Option<ProbePlan>) {
         let Some(probing) = probing else {
             self.stop_probes(uid);
@@ -308,14 +354,21 @@ impl Outage {
             return;
         };
         match probing.state {
+            // The report is current, except for a `Ready=False` that the node controller has left behind.
             ProbingState::OldMark => self.stop_probes(uid),
+            // The outage is over, and the kubelet's report agrees with the probes.
             ProbingState::Confirming if plan.is_confirmed => self.stop_probes(uid),
+            // An outage concerns the whole node, so no cause is recorded for the single pod.
             ProbingState::Confirming | ProbingState::Outage => self.replace_probes(uid, plan, None),
             ProbingState::Missing(cause) => self.replace_probes(uid, plan, Some(cause)),
         }
     }
 
-    /// Replaces the probes of a pod with those of `plan`. The probes that stay the same keep their results.
+    /// Replaces the probes of a pod with those of `plan`. A probe that stays the same keeps its tally, which
+    /// has its result so far.
+    ///
+    /// `cause` is why the kubelet's report of this pod is missing. It is `None` if the only reason is an
+    /// outage of the sources.
     fn replace_probes(&mut self, uid: &PodUid, plan: ProbePlan, cause: Option<MissingReport>) {
         let pod = self.pods.entry(uid.clone()).or_default();
         let mut old = std::mem::take(&mut pod.probes);
@@ -324,11 +377,14 @@ impl Outage {
                 Some(index) => old.swap_remove(index),
                 None => ProbeTally::new(ProbeTarget { pod: uid.clone(), probe }),
             };
+            // Until an outcome has counted, the result starts from what the served status shows.
             tally.is_shown_passed = is_shown_passed;
             pod.probes.push(tally);
         }
+
         pod.unsupported = plan.unsupported;
         pod.cause = cause;
+        // If a pod is probed in an outage, its probes continue afterwards, until a report confirms them.
         if self.stage.probes_all_pods() {
             pod.was_in_outage = true;
         }
@@ -362,8 +418,10 @@ impl Outage {
         has_new_result
     }
 
-    /// Sends a new report, if anything has changed.
+    /// Sends a new [`OutageReport`] to the other threads, if anything has changed. It has the probes to run,
+    /// and the numbers for `doctor` and the metrics.
     pub(super) fn publish(&mut self) {
+        // The Node must be polled while its kubelet may have been cut off, or may have come back.
         let needs_node = self.node.may_change();
         if !self.has_changes && needs_node == self.report.borrow().needs_node {
             return;
@@ -372,9 +430,13 @@ impl Outage {
 
         let probes = self.pods.values().flat_map(|pod| &pod.probes);
         let targets: Vec<_> = probes.clone().map(|tally| tally.target.clone()).collect();
+        // A container is frozen if it keeps its last readiness: its probe gives no verdict, or this server
+        // cannot run that probe (`unsupported`). Each container has at most one probe.
         let probed = probes.filter(|tally| !tally.is_frozen()).count();
         let unsupported: usize = self.pods.values().map(|pod| pod.unsupported).sum();
         let frozen = targets.len() - probed + unsupported;
+
+        // The pods for which a reason is recorded why the kubelet's report is missing.
         let unreported = self.pods.iter().filter_map(|(uid, pod)| Some((uid.clone(), pod.cause?))).collect();
         let stage = self.stage;
         self.report.send_replace(OutageReport { stage, targets, probed, frozen, unreported, needs_node });

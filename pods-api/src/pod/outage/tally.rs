@@ -72,12 +72,15 @@ impl ProbeTally {
         })
     }
 
-    /// Counts an outcome. Returns whether the result has changed.
+    /// Counts the outcome of one run of the probe. Returns whether the probe's result has changed, which
+    /// includes that it has its first one.
     pub(crate) fn record(&mut self, outcome: ProbeOutcome) -> bool {
         let probe = &self.target.probe;
         let (is_success, threshold) = match outcome {
             ProbeOutcome::Success => (true, probe.success_threshold),
             ProbeOutcome::Failure => (false, probe.failure_threshold),
+            // A firewall can cause such an error. So it is a failure only if this probe has reached the
+            // container before.
             ProbeOutcome::Inconclusive if self.has_succeeded => (false, probe.failure_threshold),
             ProbeOutcome::Inconclusive | ProbeOutcome::Discarded => {
                 self.uncounted = self.uncounted.saturating_add(1);
@@ -89,7 +92,8 @@ impl ProbeTally {
             self.has_succeeded = true;
         }
 
-        // The result changes only after `threshold` outcomes in a row have contradicted it.
+        // The result changes only after `threshold` outcomes in a row have contradicted it. The first outcome
+        // is compared with what the served status shows.
         let old_result = self.has_passed;
         let mut has_passed = old_result.unwrap_or(self.is_shown_passed);
         if is_success == has_passed {
