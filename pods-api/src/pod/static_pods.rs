@@ -110,10 +110,15 @@ impl StaticPods {
         self.change_manifests(pods, gone, now);
     }
 
-    /// Adds, replaces and removes single manifests.
+    /// Adds or replaces the manifests in `pods`, and removes those with the UIDs in `gone`.
+    ///
+    /// The UIDs are those of the manifest source, which gives an edited manifest a new one unless the
+    /// manifest states its own. This only notes the affected names in `dirty`. [`StaticPods::take_changes`]
+    /// publishes them.
     pub(super) fn change_manifests(&mut self, pods: Vec<SourcePod>, gone: Vec<PodUid>, now: Instant) {
         for uid in gone {
             let Some(key) = self.manifests.remove(&uid) else { continue };
+            // Do nothing if a newer version of the manifest already has this name.
             if let Some(entry) = self.pods.get_mut(&key).filter(|entry| entry.has_manifest(&uid)) {
                 entry.remove_manifest();
                 self.waiting.remove(&key);
@@ -132,9 +137,14 @@ impl StaticPods {
         }
     }
 
-    /// Records a manifest that is new, or that was edited and so has another UID.
+    /// Records a manifest under its namespace and name (`key`). It is new, or was edited and so has another
+    /// UID.
+    ///
+    /// If the manifest states no UID, it has a provisional one. It then waits for some time until a source
+    /// shows the UID that the kubelet has given to the pod.
     fn add_manifest(&mut self, key: &StaticPodKey, pod: SourcePod, now: Instant) {
-        // A stated UID may have had another name before.
+        // A manifest that states its UID keeps it when it is renamed. The old name then has no manifest any
+        // more.
         let old_key = self.manifests.insert(pod.uid.clone(), key.clone());
         if let Some(old_key) = old_key
             && let Some(entry) = self.pods.get_mut(&old_key)
@@ -147,20 +157,24 @@ impl StaticPods {
 
         let entry = self.pods.entry(key.clone()).or_default();
         if pod.is_uid_provisional {
-            // The manifest waits for the kubelet's UID.
+            // If the kubelet has made a pod from an earlier manifest of this name, this one is an edit.
             let is_edit = !entry.versions.is_empty();
             entry.uid_wait = self.uid_wait * wait_factor(&pod, is_edit, self.runtime);
+            // At the start of the server, all manifests share one deadline.
             let until = match self.first_set {
                 FirstSet::Waiting(until) => until,
                 FirstSet::Missing | FirstSet::Published => now + entry.uid_wait,
             };
             self.waiting.insert(key.clone(), Some(until));
             if is_edit {
+                // Track when the kubelet must have read the edit, and stopped the old pod.
                 self.edits.insert(key.clone(), Edit::new(now, entry.grace_period));
             }
         } else {
+            // The manifest states its UID, so there is nothing to wait for.
             self.waiting.remove(key);
-            // Another manifest may have this UID from a sandbox. It belongs to the one that states it.
+            // A pod of another name may have been published with this UID, taken from a sandbox. The UID
+            // belongs to the manifest that states it, so decide that other name again.
             if let Some(other_key) = self.published.get(&pod.uid) {
                 self.dirty.push(other_key.clone());
             }
@@ -184,9 +198,12 @@ impl StaticPods {
         !self.dirty.is_empty()
     }
 
-    /// Returns the changes since the last call, also those of manifests that have waited long enough for their UID.
+    /// Returns the static pods that may have changed since the last call, and the UIDs of those that are
+    /// gone. This includes changes that only time has caused, as for a manifest that has waited long enough
+    /// for the kubelet's UID.
     pub(super) fn take_changes(&mut self, now: Instant) -> StaticChanges {
-        // The kubelet does not run a manifest that is not in its list.
+        // Advance the timers, which add the affected names to `dirty`. The waits for a UID do not end while
+        // the kubelet lists its pods: it does not run a manifest that is missing from its list.
         if !self.has_kubelet_list && !self.waiting.is_empty() {
             self.end_waits(now);
         }
@@ -200,6 +217,8 @@ impl StaticPods {
         // A UID that is now published under another name is not gone.
         changes.gone.retain(|uid| !self.published.contains_key(uid));
 
+        // The manifests that were found at the start are complete once none waits for its UID any more, or
+        // their common deadline has passed.
         if let FirstSet::Waiting(until) = self.first_set
             && (self.waiting.is_empty() || until <= now)
         {
@@ -229,20 +248,25 @@ impl StaticPods {
         });
     }
 
-    /// Ends the waits for a UID that are over, so that those manifests are published.
+    /// Removes the manifests from `waiting` that have waited long enough for the kubelet's UID, and adds
+    /// their names to `dirty`, so that they are published with a provisional UID.
     fn end_waits(&mut self, now: Instant) {
-        self.waiting.retain(|key, until| {
-            let Some(until) = until else { return true };
+        self.waiting.retain(|key, deadline| {
+            // A manifest has no deadline if the kubelet's list has shown that it does not run. It keeps
+            // waiting.
+            let Some(deadline) = deadline else { return true };
             let Some(entry) = self.pods.get_mut(key) else { return true };
 
-            // The kubelet starts the new version only after the old one has stopped, so the wait counts from then.
+            // After an edit, the kubelet starts the new pod only when the old one has stopped. So the wait
+            // begins anew in each call while the old pod runs, and once more in the first call after it has
+            // stopped.
             let runs_older_version = entry.runs_older_version();
             if runs_older_version || entry.ran_older_version {
-                *until = now + entry.uid_wait;
+                *deadline = now + entry.uid_wait;
             }
             entry.ran_older_version = runs_older_version;
 
-            let is_over = *until <= now;
+            let is_over = *deadline <= now;
             if is_over {
                 self.dirty.push(key.clone());
             }
@@ -250,11 +274,13 @@ impl StaticPods {
         });
     }
 
-    /// Decides which pod to publish for this name, and adds it to `changes`, with the UID that it replaces.
+    /// Decides which static pod to serve under this namespace and name, if any, and adds it to `changes`. If
+    /// the name was served with another UID before, adds that UID as gone.
     fn publish(&mut self, key: &StaticPodKey, changes: &mut StaticChanges) {
         let Some(entry) = self.pods.get_mut(key) else { return };
 
-        // Find out which pod the kubelet has made from the manifest.
+        // Drop outdated evidence. Then find out which pod, and so which UID, the kubelet has made from the
+        // manifest. A UID that a manifest of another name states cannot be that one.
         entry.drop_deleted_mirror();
         if !self.has_kubelet_list {
             entry.drop_superseded_listing();
@@ -265,28 +291,33 @@ impl StaticPods {
             self.waiting.remove(key);
         }
 
-        // Choose the pod. Without a manifest, it must not belong to another name, nor be a removed one.
+        // Choose the pod. If the path of the manifests is only a guess, the kubelet may not read them, so a
+        // manifest needs proof that the kubelet has its pod.
         let is_waiting = self.waiting.contains_key(key);
         let mut pod = if self.is_path_guessed {
             entry.proven_pod(is_waiting, self.runtime)
         } else {
             entry.pod(is_waiting, self.runtime)
         };
+
+        // Without a manifest, the pod comes from the kubelet's list or from a mirror pod. It is not served in
+        // two cases. A mirror with the UID of another static pod is not the kubelet's. And a pod whose
+        // manifest was removed before a restart of this server stays in both for a while (`removed`).
         if entry.manifest.is_none()
             && let Some(found) = &pod
         {
-            // A mirror with the UID of another static pod is not the kubelet's.
             let has_foreign_uid = self.published.get(&found.uid).is_some_and(|owner| owner != key);
             if has_foreign_uid || self.removed.hides(found, entry.has_ready_sandbox(&found.uid)) {
                 pod = None;
             }
         }
 
-        // If the name had another UID before, that pod is gone.
+        // Record the UID, both in the entry and in the map from UIDs to names. If the name had another UID
+        // before, that pod is gone.
         let new_uid = pod.as_ref().map(|pod| &pod.uid);
         if entry.published.as_ref() != new_uid {
             if let Some(old_uid) = entry.published.take() {
-                // A manifest with this UID may have been published already.
+                // Another name may have taken over the old UID already. Then the map keeps it.
                 if self.published.get(&old_uid) == Some(key) {
                     self.published.remove(&old_uid);
                 }

@@ -185,13 +185,17 @@ impl StaticPod {
         manifest.is_some_and(|manifest| self.published.as_ref() == Some(&manifest.uid))
     }
 
-    /// Updates the pod that the kubelet made from the manifest. Keeps the last one when no source shows it any more.
-    /// `is_stated_elsewhere` returns whether a manifest with another name states a UID.
+    /// Updates `kubelet_pod`, which is the pod that the kubelet has made from the manifest, and `versions`,
+    /// which maps each UID of the kubelet to the version of the manifest that it was made from.
+    ///
+    /// The last `kubelet_pod` stays when no source shows it any more. `is_stated_elsewhere` returns whether a
+    /// manifest with another name has a UID in its `metadata.uid`.
     pub(super) fn update_kubelet_pod(
         &mut self,
         has_kubelet_list: bool,
         is_stated_elsewhere: impl Fn(&PodUid) -> bool,
     ) {
+        // There is nothing to do if no source shows a pod of this name, and none is remembered.
         let has_no_evidence =
             self.kubelet_pod.is_none() && self.versions.is_empty() && self.identities().next().is_none();
         if has_no_evidence {
@@ -199,35 +203,46 @@ impl StaticPod {
         }
 
         match &self.manifest {
+            // The manifest states no UID, so look for the one that the kubelet has chosen.
             Some(manifest) if manifest.is_uid_provisional => {
                 self.match_manifest(has_kubelet_list, &is_stated_elsewhere);
             }
             Some(manifest) => {
-                // The mirror has this UID, and remains for a while after the manifest.
+                // The kubelet uses the stated UID. Record it, because the mirror pod remains for a while
+                // after the manifest is removed, and must not be taken for a pod that never had a manifest.
                 self.versions.insert(manifest.uid.clone(), manifest.uid.clone());
             }
             None => {}
         }
+
+        // A UID belongs to the manifest that states it.
         if self.kubelet_pod.as_ref().is_some_and(|pod| is_stated_elsewhere(&pod.identity.uid)) {
             self.kubelet_pod = None;
         }
         self.forget_unused_versions();
     }
 
-    /// Looks for the kubelet's pod of a manifest that states no UID, and records to which version it belongs.
+    /// Looks for the pod that the kubelet has made from a manifest that states no UID, and stores it in
+    /// `kubelet_pod`.
+    ///
+    /// Each edit makes a new version of the manifest, which the manifest's provisional UID identifies.
+    /// `versions` records to which version the found pod belongs.
     fn match_manifest(&mut self, has_kubelet_list: bool, is_stated_elsewhere: impl Fn(&PodUid) -> bool) {
         let Some(manifest) = &self.manifest else { return };
         let search = KubeletPodSearch { entry: self, manifest, has_kubelet_list, metadata: OnceCell::new() };
         let Some(found) = search.find(is_stated_elsewhere) else {
-            // The last pod stays only if it belongs to this version of the manifest.
+            // No source shows such a pod now. The one that was found earlier stays only if it belongs to the
+            // current version of the manifest.
             if !self.has_kubelet_uid() {
                 self.kubelet_pod = None;
             }
             return;
         };
 
+        // A pod that is found for the first time belongs to the current version.
         let version = self.versions.entry(found.identity.uid.clone()).or_insert_with(|| manifest.uid.clone());
-        // If the kubelet read an edit before this server did, the pod was recorded for the earlier version.
+        // If the kubelet read an edit before this server did, its new pod was recorded for the earlier
+        // version. That shows when the pod is equal to the current manifest.
         if *version != manifest.uid && found.is_equal_to(manifest) {
             *version = manifest.uid.clone();
         }
@@ -244,20 +259,26 @@ impl StaticPod {
         self.versions = versions;
     }
 
-    /// The pod to publish for this name. `is_waiting` is whether the manifest still waits for the kubelet's
-    /// UID.
+    /// Returns the static pod to serve under this name, if any. `is_waiting` is whether the manifest still
+    /// waits for the UID that the kubelet gives to its pod.
     pub(super) fn pod(&self, is_waiting: bool, runtime: RuntimeEvidence) -> Option<SourcePod> {
+        // If the kubelet still runs the old pod long after an edit of the manifest, the mirror of that pod is
+        // served.
         if let Some(mirror) = self.outlasting_mirror() {
             return Some(encoded_as_manifest(mirror));
         }
         match (&self.manifest, &self.kubelet_pod) {
+            // The kubelet's own version of the pod is known, and replaces the manifest.
             (Some(_), Some(KubeletPod { pod: Some(pod), identity })) => {
                 Some(self.with_first_seen(encoded_as_manifest(pod), identity))
             }
+            // Only the kubelet's UID is known, from a sandbox or a mirror pod. The manifest provides the
+            // rest.
             (Some(manifest), Some(KubeletPod { identity, .. })) => {
                 Some(self.with_first_seen(with_identity(manifest, identity), identity))
             }
             (Some(_), None) if is_waiting => None,
+            // The manifest states its UID, or has waited in vain and keeps a provisional one.
             (Some(manifest), None) => Some(manifest.clone()),
             (None, _) => self.pod_without_manifest(runtime).map(encoded_as_manifest),
         }
@@ -350,48 +371,71 @@ struct KubeletPodSearch<'a> {
 }
 
 impl KubeletPodSearch<'_> {
-    /// Finds the newest pod that the kubelet can have made from the manifest. `is_stated_elsewhere` returns
-    /// whether a manifest with another name states a UID.
+    /// Finds the newest pod that the kubelet can have made from the manifest, among those in the kubelet's
+    /// list, in the runtime's sandboxes and in the mirror pod, in this order.
+    ///
+    /// `is_stated_elsewhere` returns whether a manifest with another name has a UID in its `metadata.uid`.
+    /// Such a UID is skipped.
     fn find(self, is_stated_elsewhere: impl Fn(&PodUid) -> bool) -> Option<KubeletPod> {
         let mut candidates =
             self.entry.identities().filter(|it| !is_stated_elsewhere(&it.uid) && self.is_candidate(it));
         let mut identity = candidates.next()?;
-        // The kubelet may have started the new version after its last list.
+
+        // Suppose that the kubelet is disconnected, and the first candidate belongs to an earlier version of
+        // the manifest. The kubelet may have started the current version since its last list, so a candidate
+        // of that version wins. The exception is a first candidate that still runs long after the edit.
         let may_be_outdated =
             !self.has_kubelet_list && !self.is_of_manifest(identity) && !self.outlasts_edit(identity);
         if may_be_outdated && let Some(newer) = candidates.find(|other| self.is_of_manifest(other)) {
             identity = newer;
         }
 
-        let known = self.entry.kubelet_pod.as_ref().filter(|known| known.identity.uid == identity.uid);
-        if known.is_none() {
+        // The result of the last search, if it had the same UID.
+        let last_found = self.entry.kubelet_pod.as_ref().filter(|last| last.identity.uid == identity.uid);
+        if last_found.is_none() {
             tracing::debug!(namespace = %identity.namespace, name = %identity.name, uid = %identity.uid, "using the UID that the kubelet gave to this static pod");
         }
+
+        // Only the kubelet's list has the whole pod. If the list lacks it now, the copy from the last search
+        // stays.
         let pod = match self.entry.listed_pod(&identity.uid) {
             Some(listed) => Some(listed.pod.clone()),
-            None => known.and_then(|known| known.pod.clone()),
+            None => last_found.and_then(|last| last.pod.clone()),
         };
         Some(KubeletPod { identity: identity.clone(), pod })
     }
 
-    /// Whether the kubelet can have made the pod with this identity from the manifest.
+    /// Whether the kubelet can have made the pod with this identity from the current version of the manifest.
+    ///
+    /// Each pod is recorded for the version that this server had when it first found the pod. That can be
+    /// wrong, because the kubelet can read an edit before this server does.
     fn is_candidate(&self, identity: &KubeletIdentity) -> bool {
         let Some(listed) = self.entry.listed_pod(&identity.uid) else {
+            // Only a sandbox or a mirror pod shows this pod. It must have the manifest's labels and
+            // annotations. It also must not be recorded for another version, unless it still runs long after
+            // the edit.
             let has_right_version = self.is_of_manifest(identity) || self.outlasts_edit(identity);
             return has_right_version && identity.is_made_from(self.metadata());
         };
-        // A listed pod has its own metadata and spec, so it need not match.
+        // A pod in the kubelet's list has its own metadata and spec, so it need not match the manifest.
         if self.is_of_manifest(identity) {
             return true;
         }
 
-        // The pod was recorded for another version. A pod that is gone returns only if the kubelet has
-        // started it again.
+        // The listed pod was recorded for another version. It still counts if the kubelet first saw it after
+        // this server read the edit. For a pod that is being served, the kubelet may also have been a little
+        // earlier. A pod that is gone gets no such margin, so it returns only if the kubelet has started it
+        // again.
         let is_published = self.entry.published.as_ref() == Some(&identity.uid);
-        let lead = if is_published { MAX_KUBELET_LEAD } else { SignedDuration::ZERO };
-        let is_listed_after_edit =
-            self.entry.edit_age >= EditAge::Read && (self.has_kubelet_list || is_published);
-        listed.identity.is_seen_since(self.metadata(), lead) || is_listed_after_edit
+        let margin = if is_published { MAX_KUBELET_LEAD } else { SignedDuration::ZERO };
+        if listed.identity.is_seen_since(self.metadata(), margin) {
+            return true;
+        }
+
+        // It also counts if it is still listed when the kubelet must have read the edit. The last list of a
+        // disconnected kubelet can keep a pod that is being served, but cannot bring one back.
+        let has_kubelet_read_edit = self.entry.edit_age >= EditAge::Read;
+        has_kubelet_read_edit && (self.has_kubelet_list || is_published)
     }
 
     /// Whether the pod was recorded for this version of the manifest, or for none.
