@@ -134,8 +134,11 @@ impl LivePods {
         self.statuses.keys().chain(self.leaving.keys())
     }
 
-    /// Returns the pod to serve. If the source no longer has it and its containers still run, this is the pod that was
-    /// served last, with a deletion timestamp.
+    /// Returns the pod to serve for this UID, or `None` if there is none any more.
+    ///
+    /// `pod` is the pod as the sources have it, and `served` is its last record. If the sources no longer
+    /// have the pod but its containers may still run, clients keep getting the pod of that record, with a
+    /// deletion timestamp.
     pub(super) fn keep_while_running(
         &mut self,
         uid: &PodUid,
@@ -143,6 +146,7 @@ impl LivePods {
         served: Option<&Record>,
         now: Now,
     ) -> Option<SourcePod> {
+        // A source has the pod, or has it again.
         if pod.is_some() {
             self.leaving.remove(uid);
             return pod;
@@ -152,6 +156,8 @@ impl LivePods {
             return None;
         }
 
+        // The first call after the pod has left its sources stores it in `leaving`. Later calls return that
+        // copy, so the deletion timestamp stays the same. A pod that was never served is not kept.
         if !self.leaving.contains_key(uid) {
             let served = served?;
             let pod = SourcePod {
@@ -194,7 +200,12 @@ impl LivePods {
             .map(|(uid, _)| uid.clone())
     }
 
-    /// Returns the pod with the status to serve. `expects_report` is whether a pod without a `base` will get one.
+    /// Returns `pod` with the status to serve, which [`decide`] makes from the kubelet's report and the state
+    /// in the container runtime. Also updates the pod's probes and its wait for a newer report.
+    ///
+    /// - `base` is the kubelet's report of the pod's status. If it is `None`, the last report stays in use.
+    /// - `expects_report` is whether a pod that has no report yet will get one.
+    /// - `served` is the pod's current record, if it has one.
     pub(super) fn with_live_status(
         &mut self,
         pod: SourcePod,
@@ -203,24 +214,30 @@ impl LivePods {
         served: Option<&Record>,
         now: Now,
     ) -> SourcePod {
-        // Without a new base, the last one stays.
-        let mut origin = BaseOrigin::LastKnown;
-        let mut has_same_base = false;
+        // Store the report.
+        let origin = base.as_ref().map_or(BaseOrigin::LastKnown, |base| base.origin);
+        let mut is_report_unchanged = false;
         if let Some(new) = base {
-            origin = new.origin;
-            has_same_base = self.base(&pod.uid).is_some_and(|old| new.is_same_report(old));
+            is_report_unchanged = self.base(&pod.uid).is_some_and(|old| new.is_same_report(old));
             self.reported.insert(pod.uid.clone(), new);
         }
-
-        // Collect what is known of the pod.
         let base = self.reported.get(&pod.uid);
+
+        // Get the pod's state in the container runtime. `live` is `None` until the runtime has been read.
+        // `state` is also `None` for a `LiveStatus` from outside this crate, and `runtime` also if every read
+        // of this pod has failed.
         let live = self.status(&pod.uid).cloned();
         let state = live.as_ref().and_then(|live| live.runtime_state());
         let runtime = state.and_then(|state| state.evidence());
+
+        // `shown` is the encoded Pod that clients got last. Until this server is ready, they got it from the
+        // process before, which has saved it.
         let shown = match &self.saved {
             Some(saved) => saved.get(&pod.uid).map(|saved| &**saved),
             None => served.map(Record::pod_bytes),
         };
+
+        // Collect the other inputs. `probing` is `None` while the report has the pod's current readiness.
         let probing = self.outage.probing(&pod, base, shown, runtime.map(|(pod, _)| pod), now.instant);
         let last_inputs = self.decided.get(&pod.uid);
         let inputs = DecisionInputs {
@@ -228,13 +245,15 @@ impl LivePods {
             probing: probing.map(Box::new),
             live: live.clone().map(SameAllocation),
             is_runtime_confirmed: self.is_confirmed,
+            // A dispute is a wait for a newer report, which an earlier decision has asked for.
             is_dispute_over: self.disputes.get(&pod.uid).is_some_and(|it| it.end <= now.instant),
             expects_report,
             node_addresses: self.node_addresses.clone(),
         };
 
-        // If only labels or annotations have changed, the served status is still right.
-        let has_same_evidence = has_same_base && state.is_some() && last_inputs == Some(&inputs);
+        // Skip the decision if its inputs are those of the last one, and the pod differs at most in labels
+        // and annotations. The served status is then still right.
+        let has_same_evidence = is_report_unchanged && state.is_some() && last_inputs == Some(&inputs);
         if has_same_evidence
             && let Some(served) = served
             && let Some(status) = status_if_relabelled(served, &pod.pod)
@@ -242,6 +261,7 @@ impl LivePods {
             return pod.with_status(status);
         }
 
+        // Decide the status.
         let evidence = PodEvidence {
             pod: &pod.pod,
             base: base.map(|base| &base.status),
@@ -272,6 +292,8 @@ impl LivePods {
         self.set_dispute(&pod.uid, decision.dispute, now.instant);
         self.outage.follow(&pod.uid, inputs.probing.as_deref(), decision.probes);
         self.decided.insert(pod.uid.clone(), inputs);
+
+        // Without a status in the decision, the pod keeps the one from its source.
         match decision.status {
             Some(status) => pod.with_status(&status),
             None => pod,

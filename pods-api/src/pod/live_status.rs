@@ -78,8 +78,12 @@ pub struct LiveInputs<'a> {
 }
 
 impl LiveStatus for RuntimeState {
+    /// Derives the encoded status for a program that still calls this deprecated method. The store calls
+    /// [`decide`] itself. Returns `None` if the pod could not be read from the runtime, or cannot be decoded.
     fn status(&self, inputs: &LiveInputs<'_>) -> Option<Bytes> {
         let LiveInputs { pod, base, origin, previous: shown, node_addresses, now, .. } = *inputs;
+        // `LiveInputs` lacks what only the store knows. So assume the plain case: the runtime is the
+        // kubelet's, and there is no saved status, no wait for a report, and no probe of this server.
         let decision = decide(&PodEvidence {
             pod,
             base,
@@ -95,6 +99,8 @@ impl LiveStatus for RuntimeState {
             node_addresses,
             now,
         });
+
+        // The runtime's source learns of each decision, which can ask it to read the pod again.
         self.notify(pod, &decision);
         if decision.error.is_some() { None } else { decision.status }
     }

@@ -86,21 +86,27 @@ struct KnownPod {
 pub(super) type AffectedPods = Vec<(PodUid, Option<SourcePod>)>;
 
 impl SourcePods {
-    /// Replaces all pods of a source. If a UID occurs twice, the last pod counts.
+    /// Replaces all pods of a source, and returns the pods that this may have changed. If a UID occurs twice,
+    /// the last pod counts.
     pub(super) fn set(&mut self, source: SourceId, pods: Vec<SourcePod>, now: Instant) -> AffectedPods {
-        let new: BTreeSet<_> = pods.iter().map(|pod| &pod.uid).collect();
+        let new_uids: BTreeSet<_> = pods.iter().map(|pod| &pod.uid).collect();
         let mut gone: Vec<_> =
-            self.pods_of(source).keys().filter(|uid| !new.contains(uid)).cloned().collect();
+            self.pods_of(source).keys().filter(|uid| !new_uids.contains(uid)).cloned().collect();
         if source == SourceId::ApiServer {
+            // This list replaces the saved pods that stood in for it.
             self.are_saved = false;
         }
         if source != SourceId::Upstream {
             return self.change(source, pods, gone, now);
         }
 
-        // The kubelet's list can lack pods that still run, and it is newer than the saved pods.
+        // The rest is for the kubelet's list. If the kubelet restarts while the API server is down, it lists
+        // only static pods, although the others still run. Those are taken out of `gone`.
         self.keep_unreceived(&pods, &mut gone);
         let mut affected = self.change(source, pods, gone, now);
+
+        // If saved pods still stand in for the API server's list, the kubelet's list is newer. So the saved
+        // pods that it lacks are gone.
         let unlisted = self.drop_unlisted_saved_pods();
         affected.extend(self.affected(unlisted));
         affected
@@ -118,7 +124,8 @@ impl SourcePods {
         affected
     }
 
-    /// Adds, replaces and removes single pods of a source. The cost does not depend on the number of other pods.
+    /// Adds or replaces `pods` in a source, and removes those in `gone`. Returns the pods that have changed
+    /// there, each as it would be served now. The cost does not depend on the number of other pods.
     pub(super) fn change(
         &mut self,
         source: SourceId,
@@ -128,7 +135,8 @@ impl SourcePods {
     ) -> AffectedPods {
         let mut changed = BTreeSet::new();
         let is_api_server = source == SourceId::ApiServer;
-        // Whether the API server shows that a pod has come or gone, or has another status.
+        // Whether the API server shows that a pod has come or gone, or has another status. The kubelet's
+        // watch can miss such a change, so its source is told at the end.
         let mut has_activity = is_api_server && !gone.is_empty();
         for uid in gone {
             if self.remove(source, &uid) {
@@ -147,6 +155,8 @@ impl SourcePods {
             }
 
             let mut new = KnownPod::new(source, pod, old, now);
+            // The API server and the kubelet both report a pod that is not static, and one can be far behind.
+            // If the other one has already removed this pod, it must not be served again.
             if old.is_none() && !new.is_static {
                 new.is_dropped = self.record_arrival(source, &uid, now);
             }
@@ -173,8 +183,10 @@ impl SourcePods {
         is_dropped
     }
 
-    /// Removes a pod from a source, and records that for the other one of API server and kubelet. Returns
-    /// whether the source had the pod.
+    /// Removes a pod from a source. Returns whether the source had the pod.
+    ///
+    /// The API server and the kubelet both report a pod that is not static, and one can be behind. So this
+    /// also records the removal for the other of the two, whose late copy must not keep the pod alive.
     fn remove(&mut self, source: SourceId, uid: &PodUid) -> bool {
         let Some(removed) = self.pods[source as usize].remove(uid) else { return false };
         if removed.is_static {
@@ -182,13 +194,17 @@ impl SourcePods {
         }
         let Some(other) = other_source(source) else { return true };
 
-        // The kubelet's list removes a pod only while the API server is not connected.
+        // A removal by the API server always ends the pod. One by the kubelet does so only while the API
+        // server is not connected.
         let is_authoritative =
             source == SourceId::ApiServer || self.api_server != SourceConnection::Connected;
         match self.pods[other as usize].get_mut(uid) {
-            Some(known) => known.is_dropped = is_authoritative,
-            // Both have dropped the pod. Only the API server can bring it back.
+            // The other source still has the pod. A dropped copy is not served.
+            Some(copy) => copy.is_dropped = is_authoritative,
+            // The other source has removed the pod before. Record the API server as the one that dropped it,
+            // so that only the API server can bring it back.
             None if removed.is_dropped => self.dropped.insert(uid, SourceId::ApiServer),
+            // The other source may report the pod later for the first time.
             None => self.dropped.insert(uid, source),
         }
         true
@@ -199,10 +215,10 @@ impl SourcePods {
         self.settle_at
     }
 
-    /// Lets the API server decide once it has had time to catch up.
+    /// Resolves disagreements on which pods exist in favour of the API server, once that has had time to
+    /// catch up. Returns the pods that this has changed.
     ///
-    /// A pod that it still has exists, although the kubelet dropped it: a kubelet that has just started lists too few
-    /// pods, and a watch that continues does not send them again. A pod that only a disconnected kubelet has is gone.
+    /// Does nothing before `settle_at`, or if the API server is not connected then.
     pub(super) fn settle(&mut self, now: Instant) -> AffectedPods {
         let is_due = self.settle_at.is_some_and(|at| at <= now);
         if !is_due {
@@ -214,17 +230,24 @@ impl SourcePods {
         }
 
         let is_kubelet_away = matches!(self.kubelet, SourceConnection::Failed { .. });
-        let [api_pods, listed] = self.api_and_listed_pods();
+        let [api_pods, kubelet_pods] = self.api_and_listed_pods();
         let mut changed = BTreeSet::new();
+
+        // A pod that the API server still has exists, even if it has left the kubelet's list (`is_dropped`).
+        // A kubelet that has just started lists too few pods, and the API server's watch does not send them
+        // again.
         for (uid, known) in api_pods.iter_mut().filter(|(_, known)| known.is_dropped) {
             known.is_dropped = false;
             changed.insert(uid.clone());
         }
+
+        // A pod that only a disconnected kubelet has is gone. This leaves out static pods, which do not
+        // depend on the API server, and dropped ones, which are not served anyway.
         if is_kubelet_away {
             let is_gone = |uid: &PodUid, known: &mut Box<KnownPod>| {
                 !known.is_static && !known.is_dropped && !api_pods.contains_key(uid)
             };
-            changed.extend(listed.extract_if(is_gone).map(|(uid, _)| uid));
+            changed.extend(kubelet_pods.extract_if(is_gone).map(|(uid, _)| uid));
         }
         self.affected(changed)
     }
@@ -237,15 +260,22 @@ impl SourcePods {
                 self.api_server_activity.set_connected(true);
                 self.are_saved = false;
                 self.has_cluster = true;
+                // After this time, the API server decides which pods exist, also against the kubelet.
                 self.settle_at = Some(now + CATCH_UP_TIME);
+
+                // If the kubelet has restarted during the outage, the pods that it no longer knew were kept
+                // in its list. The API server decides on them again.
                 let mut uids = self.drop_unreceived();
-                // The bases that come from it are current again.
+                // The statuses that come from the API server count as current again, which affects all its
+                // pods.
                 uids.extend(self.pods_of(source).keys().cloned());
                 self.affected(uids)
             }
             SourceId::Upstream => {
-                // From now on, the kubelet's status replaces that of the API server, and its list replaces saved pods. Other
-                // pods do not change, because a kubelet that has just started may list none.
+                // From now on, the kubelet's status replaces that of the API server, which affects the pods
+                // that the kubelet lists. Other pods stay, because a kubelet that has just started may list
+                // none. But if saved pods stand in for the API server's, the kubelet's list replaces them, so
+                // any pod can be affected.
                 let listed = self.pods_of(source).keys();
                 let uids = if self.are_saved { self.uids() } else { listed.cloned().collect() };
                 self.kubelet = SourceConnection::Connected;
@@ -354,13 +384,19 @@ impl SourcePods {
 }
 
 impl KnownPod {
-    /// Creates the state of a pod that a source has sent. `old` is its state in that source before.
+    /// Creates the state of a pod that a source has sent. `old` is the pod's state in that source before.
+    ///
+    /// The status in `pod` is recorded as the kubelet's report, unless it does not count. Then the report in
+    /// `old` stays.
     fn new(source: SourceId, pod: SourcePod, old: Option<&Self>, now: Instant) -> Self {
+        // A manifest has no status.
         if source == SourceId::Manifest {
             return Self { pod, is_static: true, is_dropped: false, status: None, deleted_start_time: None };
         }
 
-        // The start time of a deleted pod is kept for as long as the source shows the status of that pod.
+        // A static pod can be deleted, and created again with the same UID. The source can then still send
+        // the status of the deleted pod. That status has the old start time and no running container. The old
+        // start time is remembered only until the source sends another status.
         let deleted_start_time = match old.and_then(|old| old.deleted_start_time.as_ref()) {
             Some(time) if start_time(&pod.pod) == &**time && !shows_running_container(&pod.pod) => {
                 Some(time.clone())
@@ -368,11 +404,12 @@ impl KnownPod {
             _ => None,
         };
         let is_of_deleted_pod = deleted_start_time.is_some();
-        // The kubelet also lists pods whose containers it has not looked at.
-        let is_reported = source == SourceId::ApiServer || has_kubelet_status(&pod.pod);
+        // Before the kubelet has looked at a pod's containers, it lists the pod with a status that is not its
+        // own.
+        let is_real_report = source == SourceId::ApiServer || has_kubelet_status(&pod.pod);
 
         let old_status = old.and_then(|old| old.status.as_ref());
-        let status = if is_reported && !is_of_deleted_pod {
+        let status = if is_real_report && !is_of_deleted_pod {
             let received = match old_status {
                 // If only the metadata has changed, the status is as old as before.
                 Some(old) if status_of(&old.pod) == status_of(&pod.pod) => old.received,

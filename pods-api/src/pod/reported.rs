@@ -121,8 +121,10 @@ pub(super) fn names_container(pod: &[u8]) -> bool {
         .any(|container| !text_of(container, number::CONTAINER_ID).is_empty())
 }
 
-/// Returns the kubelet's pod with the conditions and fields that other programs have set in the API server. `None` if it has them
-/// already.
+/// Returns the kubelet's encoded Pod with the parts of its status that other programs have written to the API
+/// server: their conditions, such as readiness gates, and the statuses of resource claims.
+///
+/// Returns `None` if the kubelet's pod has these already, or cannot be edited.
 fn merge(kubelet_pod: &Bytes, api_server_pod: &Bytes) -> Option<Bytes> {
     let kubelet_status = status_of(kubelet_pod).unwrap_or_default();
     let api_status = status_of(api_server_pod).unwrap_or_default();
@@ -130,28 +132,38 @@ fn merge(kubelet_pod: &Bytes, api_server_pod: &Bytes) -> Option<Bytes> {
         return None;
     }
 
-    let own: SmallVec<[Condition<'_>; 8]> =
+    let kubelet_conditions: SmallVec<[Condition<'_>; 8]> =
         conditions(kubelet_status).filter(Condition::is_set_by_kubelet).collect();
-    // Both can set a condition of the same type. Then the kubelet's counts.
+    // Take the conditions of other programs from the API server. If the kubelet has set a condition of the
+    // same type, the kubelet's counts.
     let is_from_others = |condition: &Condition<'_>| {
-        !condition.is_set_by_kubelet() && own.iter().all(|own| own.kind != condition.kind)
+        !condition.is_set_by_kubelet() && kubelet_conditions.iter().all(|own| own.kind != condition.kind)
     };
-    let of_others: SmallVec<[Condition<'_>; 4]> = conditions(api_status).filter(is_from_others).collect();
+    let foreign_conditions: SmallVec<[Condition<'_>; 4]> =
+        conditions(api_status).filter(is_from_others).collect();
     let claims = |status| valid_fields(status).filter(|field| number::STATUS_CLAIMS.contains(&field.number));
 
-    let known_of_others = conditions(kubelet_status).filter(|it| !it.is_set_by_kubelet());
-    let is_up_to_date = known_of_others.map(|it| it.raw).eq(of_others.iter().map(|it| it.raw))
+    // The kubelet's status has a copy of these conditions and claims, which can be outdated.
+    let foreign_in_kubelet = conditions(kubelet_status).filter(|it| !it.is_set_by_kubelet());
+    let is_up_to_date = foreign_in_kubelet.map(|it| it.raw).eq(foreign_conditions.iter().map(|it| it.raw))
         && claims(kubelet_status).map(|it| it.raw).eq(claims(api_status).map(|it| it.raw));
     if is_up_to_date {
         return None;
     }
 
-    // Replace the claims and the conditions, and restore the order of the fields.
+    // Assemble the status from encoded fields: the kubelet's other fields, the API server's claims, and the
+    // conditions.
     let is_kept = |number| number != number::STATUS_CONDITIONS && !number::STATUS_CLAIMS.contains(&number);
     let kept = valid_fields(kubelet_status).filter(|field| is_kept(field.number));
     let mut fields: Vec<_> = kept.chain(claims(api_status)).map(|field| (field.number, field.raw)).collect();
     // Like the kubelet, put the conditions of other programs before its own.
-    fields.extend(of_others.iter().chain(&own).map(|condition| (number::STATUS_CONDITIONS, condition.raw)));
+    fields.extend(
+        foreign_conditions
+            .iter()
+            .chain(&kubelet_conditions)
+            .map(|condition| (number::STATUS_CONDITIONS, condition.raw)),
+    );
+    // Restore the order of the field numbers. The sort is stable, so the conditions keep their order.
     fields.sort_by_key(|(number, _)| *number);
     let merged: Vec<_> = fields.into_iter().map(|(_, raw)| raw).collect();
     PodEdit::new(kubelet_pod).status(&merged.concat()).finish().ok()

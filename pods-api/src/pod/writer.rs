@@ -141,9 +141,11 @@ impl<S: EventSink> StoreWriter<S> {
         }
     }
 
-    /// Applies updates in order, and publishes the result once.
+    /// Applies updates in order, and publishes the result once. Also handles all timers that are due, so it
+    /// is called without updates, too.
     pub fn apply(&mut self, updates: impl IntoIterator<Item = Update>, now: Now) {
         let start = Instant::now();
+        // Exits from before the server is ready do not count for the metric of how late exits are published.
         if !self.readiness.is_ready() {
             self.exits.ignore_until(SystemTime::now());
         }
@@ -154,7 +156,9 @@ impl<S: EventSink> StoreWriter<S> {
             self.apply_static_pods(now);
             self.advance_outage(now);
         }
-        // Do this also without an update, because all of these wait for a certain time.
+
+        // Handle the timers: the stages of an outage, the time that the API server gets to catch up, the
+        // waits for a newer report and for the UID of a static pod, and the expiry of deleted pods.
         self.advance_outage(now);
         let settled = self.sources.settle(now.instant);
         self.update_table(settled, now);
@@ -162,16 +166,21 @@ impl<S: EventSink> StoreWriter<S> {
         self.apply_static_pods(now);
         let has_expired_tombstones = self.tombstones.expire(now.instant, self.tombstones_kept_for);
 
+        // Publish only if the snapshot differs. `reindexed` has the pods that got a new container or sandbox
+        // without a change of their status.
         if has_expired_tombstones || !self.reindexed.is_empty() || !self.changes.is_empty() {
             self.publish(start);
         }
         self.live.outage.publish();
 
-        // Do this after publishing, so that a client finds all pods as soon as the server is ready.
+        // Record which sources have sent their complete list. Do this after publishing, so that a client
+        // finds all pods as soon as the server is ready.
         for source in self.delivered.drain(..) {
             self.readiness.record_delivery(source);
         }
         if self.readiness.is_ready() {
+            // From now on, clients get the pods of this process, so those that they got before the restart
+            // are no longer needed.
             self.live.saved = None;
         }
     }
@@ -274,8 +283,11 @@ impl<S: EventSink> StoreWriter<S> {
         self.live.next_due()
     }
 
-    /// Deletes, adds and modifies pods, in this order. So if a new pod has the name of an old one, DELETED comes
-    /// before ADDED.
+    /// Brings the table of served pods up to date for the `affected` pods, each of which comes with its state
+    /// in the sources.
+    ///
+    /// Deletes, adds and modifies pods, in this order. So if a new pod has the name of an old one, DELETED
+    /// comes before ADDED.
     fn update_table(&mut self, affected: AffectedPods, now: Now) {
         if affected.is_empty() {
             return;
@@ -283,16 +295,22 @@ impl<S: EventSink> StoreWriter<S> {
 
         let mut added = Vec::new();
         let mut modified = Vec::new();
+        // `confirm_runtime` returns `affected`, except once: when the runtime first proves to be the
+        // kubelet's, all pods must be decided again.
         for (uid, source_pod) in self.confirm_runtime(affected) {
+            // Forget an earlier rejection of the pod. It is recorded again if the pod still does not decode.
             self.stats.rejected.resolve(uid.as_str());
+
+            // A pod that the sources no longer have is served from its last record while its containers run.
+            // That can be the record of a deleted pod, whose containers have started only afterwards.
             let served = self.table.get(uid.as_str()).cloned();
-            let last = served.clone().or_else(|| self.deleted_while_starting(&uid));
-            let to_serve = self.live.keep_while_running(&uid, source_pod, last.as_deref(), now);
+            let last_record = served.clone().or_else(|| self.deleted_while_starting(&uid));
+            let to_serve = self.live.keep_while_running(&uid, source_pod, last_record.as_deref(), now);
             match (served, to_serve) {
                 (Some(_), None) => self.delete(&uid, now),
                 (Some(old), Some(pod)) if has_same_name(&old, &pod) => modified.push((pod, old)),
                 (Some(_), Some(pod)) => {
-                    // With another name, it is another pod.
+                    // The UID has another name now, so clients see it as another pod.
                     self.delete(&uid, now);
                     added.push(pod);
                 }
@@ -339,22 +357,28 @@ impl<S: EventSink> StoreWriter<S> {
         (left.containers().is_empty() && !is_static()).then(|| left.clone())
     }
 
-    /// Adds or modifies a pod. `served` is its current record. Without a difference, there is no change.
+    /// Puts a new or changed pod into the table, and records its event. `served` is its current record, if it
+    /// has one. An unchanged pod gets no event, and a pod that does not decode is rejected.
     fn upsert(&mut self, pod: &SourcePod, served: Option<&Arc<Record>>, now: Now) {
         let containers = self.live.containers(&pod.uid);
         if let Some(served) = served
             && served.pod_bytes() == pod.pod
         {
+            // The pod is unchanged. Free the copies of its bytes, and keep the index of containers current.
             self.share(served);
             self.index_new_containers(served, &containers);
             return;
         }
 
-        // A served pod can only share its name if the table has namesakes.
+        // Find out whether another pod has the same name, because the change then takes two revisions.
+        // `namesakes` counts such pods in the table. While it is 0, only a new pod needs the search.
         let may_share_name = served.is_none() || self.namesakes > 0;
         let shares_name = may_share_name
             && self.table.by_name(&pod.namespace, &pod.name).any(|other| *other.uid() != pod.uid);
         let revision = self.next_revision(shares_name);
+
+        // Create the record. It takes over the IDs of earlier containers from the old one, also from that of
+        // a deleted pod that returns.
         let old = served.or_else(|| self.deleted_record(pod)).map(Arc::as_ref);
         let buffer = self.pool.record_buffer(&pod.uid, &pod.pod);
         let record = match Record::with_buffer(buffer, pod, &containers, old, revision, &self.meter) {
@@ -367,10 +391,13 @@ impl<S: EventSink> StoreWriter<S> {
         };
 
         if let Some(served) = served {
+            // Note the exits that this change shows for the first time, to measure their delay.
             self.exits.add(&self.live.last_exits(&pod.uid), served.pod_bytes(), &pod.pod);
         } else if shares_name {
             self.namesakes += 1;
         }
+
+        // Store the record, and queue its event.
         self.revision = revision;
         self.share(&record);
         self.tombstones.remove(record.uid());

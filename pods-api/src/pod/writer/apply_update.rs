@@ -5,9 +5,14 @@ use crate::pod::merge::AffectedPods;
 use crate::pod::update::{SourceId, SourcePod, Update};
 
 impl<S: EventSink> StoreWriter<S> {
-    /// Applies an update. Returns the pods for [`StoreWriter::update_table`].
+    /// Records an update in the state of the sources, the static pods and the container runtime. Returns the
+    /// pods that it may have changed, which the caller passes to [`StoreWriter::update_table`].
+    ///
+    /// Changes of static pods are not in the result: `static_pods` collects them, and the caller takes them
+    /// afterwards. A source is added to `delivered` when the server's readiness need no longer wait for it.
     pub(super) fn apply_update(&mut self, update: Update, now: Now) -> AffectedPods {
         match update {
+            // Manifests go only to `static_pods`, which first finds the kubelet's UID for each.
             Update::Set { source: SourceId::Manifest, pods } => {
                 self.static_pods.set_manifests(pods, now.instant);
                 AffectedPods::new()
@@ -16,6 +21,7 @@ impl<S: EventSink> StoreWriter<S> {
                 self.static_pods.change_manifests(pods, gone, now.instant);
                 AffectedPods::new()
             }
+            // A complete list of the API server or the kubelet.
             Update::Set { source, pods } => {
                 self.delivered.push(source);
                 let affected = self.sources.set(source, pods, now.instant);
@@ -23,6 +29,8 @@ impl<S: EventSink> StoreWriter<S> {
                 self.update_static_pods(source, &affected);
                 affected
             }
+            // The pods that were saved before a restart stand in for the API server's list. They count as
+            // received at the start of this server, so that all that the runtime reports is newer.
             Update::Saved { pods } => {
                 self.delivered.push(SourceId::ApiServer);
                 let pods = pods.into_iter().map(SourcePod::canonical).collect();
@@ -30,14 +38,17 @@ impl<S: EventSink> StoreWriter<S> {
                 self.update_static_pods(SourceId::ApiServer, &affected);
                 affected
             }
+            // The pods that clients got before a restart. A late report must not undo their statuses.
             Update::Shown(pods) => {
                 if !pods.is_empty() {
+                    // An outage may have ended while no server ran.
                     self.live.outage.resume(now.instant);
                 }
                 let canonical = pods.into_iter().map(SourcePod::canonical);
                 self.live.saved = Some(canonical.map(|it| (it.uid, it.pod)).collect());
                 AffectedPods::new()
             }
+            // The pods that were terminating before a restart. They are served while they still run.
             Update::Terminating(pods) => {
                 self.static_pods.set_removed(&pods, now.instant);
                 self.live.saved_terminating = pods.into_iter().map(SourcePod::canonical).collect();
@@ -57,6 +68,8 @@ impl<S: EventSink> StoreWriter<S> {
                 affected
             }
             Update::Disconnected(SourceId::Cri) => {
+                // If other sources know the status of pods, the server does not wait for an unreachable
+                // runtime to become ready.
                 if !self.live.stop_waiting() {
                     return AffectedPods::new();
                 }
@@ -72,9 +85,11 @@ impl<S: EventSink> StoreWriter<S> {
                 if source != SourceId::ApiServer {
                     return AffectedPods::new();
                 }
-                // A final phase no longer waits for the API server.
+                // A final phase can wait for the API server's report, which will not come now. So decide all
+                // pods again whose last report came from there.
                 self.sources.affected(self.live.based_on_api_server())
             }
+            // The state of some pods in the runtime. The sandbox of a static pod shows the kubelet's UID.
             Update::Live { pods } => {
                 for (uid, live) in &pods {
                     self.static_pods.set_sandbox(uid, live.kubelet_identity());
@@ -82,6 +97,7 @@ impl<S: EventSink> StoreWriter<S> {
                 let uids = self.live.update(pods);
                 self.sources.affected(uids)
             }
+            // The state of all pods in the runtime.
             Update::LiveSet { pods, absent } => {
                 self.delivered.push(SourceId::Cri);
                 let identities = pods.iter().filter_map(|(_, live)| live.kubelet_identity());
