@@ -47,14 +47,19 @@ impl Chunk {
         self.position(uid).ok().map(|index| &self.records[index])
     }
 
-    /// The pods with the fields in `mask`, encoded as elements of a ListPodsResponse. Sockets need no copy of them.
+    /// Returns the pods of this chunk with the fields in `mask`, encoded as elements of a ListPodsResponse.
+    /// The result is cached, and comes in one or more parts that a socket can send without a copy.
     pub(super) fn body(&self, mask: &Mask) -> Vec<Bytes> {
+        // Whole pods have a cache of memory pages that outlasts changes, unless the chunk is too small for
+        // that.
         if mask.is_all() && self.bytes >= MIN_SEALED_BYTES {
             return self.pages[PageLayout::List as usize]
                 .get(&self.records, PageLayout::List)
                 .parts()
                 .collect();
         }
+
+        // Any other answer is encoded as a whole, and cached until the chunk changes.
         let encode = || {
             let mut body = Vec::new();
             for record in &self.records {
@@ -97,6 +102,7 @@ impl Chunk {
 
     /// Inserts a record. Returns the previous record with the same UID.
     pub(super) fn insert(&mut self, record: Arc<Record>) -> Option<Arc<Record>> {
+        // The cached encodings of the chunk are outdated.
         self.bodies = MaskCache::default();
         self.bytes += record.list_element().len();
         match self.position(record.uid().as_str()) {
@@ -106,6 +112,7 @@ impl Chunk {
                 Some(old)
             }
             Err(index) => {
+                // `prefixes` has the start of each record's UID, at the same index.
                 self.prefixes.insert(index, UidPrefix::of(record.uid().as_str()));
                 self.records.insert(index, record);
                 None

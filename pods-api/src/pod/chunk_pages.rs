@@ -108,7 +108,11 @@ impl PagedPods {
         self.pods.iter().map(|pod| pod.record.as_ptr()).eq(records.iter().map(Arc::as_ptr))
     }
 
-    /// Adds pages for the records that have none. `None` if more than a third of the memory could then be unused.
+    /// Returns the pages for `records`, which are a newer version of this chunk. Unchanged pods keep their
+    /// pages, and the changed ones are written into one new mapping.
+    ///
+    /// The old states of changed pods stay in memory. Returns `None` if more than a third of the memory could
+    /// be unused for that reason. The caller then writes all pods again.
     fn updated(&self, records: &[Arc<Record>], layout: PageLayout) -> Option<Self> {
         let find = |record| self.pods.iter().find(|pod| pod.record.as_ptr() == Arc::as_ptr(record));
         // For each record, its pages if it has any.
@@ -116,6 +120,8 @@ impl PagedPods {
         let changed: Vec<_> =
             records.iter().zip(&kept).filter(|(_, kept)| kept.is_none()).map(|(record, _)| record).collect();
 
+        // Compare the memory that the pods need with all that has been mapped: at the last full write
+        // (`first_bytes`), and for changes since.
         let changed_bytes: usize = changed.iter().map(|record| record.held_bytes()).sum();
         let kept_bytes: usize = kept.iter().flatten().map(|pod| pod.range.len()).sum();
         let used_bytes = changed_bytes + kept_bytes;
@@ -125,6 +131,7 @@ impl PagedPods {
             return None;
         }
 
+        // Write the changed pods, and put them between the kept ones, in the order of `records`.
         let mut written = write(&changed, layout).into_iter();
         let mut pods = Vec::with_capacity(records.len());
         for kept in kept {

@@ -21,8 +21,11 @@ pub struct ContainerRef {
     pub name: Option<Arc<str>>,
 }
 
-/// Returns the containers in the pod's status and those in `live`, each once. Then the last ones of `earlier` that were
-/// removed, the newest first. `earlier` is the result for the previous state of the pod.
+/// Returns all containers and sandboxes whose IDs lead to this pod, each once.
+///
+/// First come the current ones: those in the pod's status, and those in the runtime (`live`). Then come up to
+/// [`MAX_REMOVED`] that were removed, the newest first. They are taken from `earlier`, which is the result
+/// for the previous state of the pod.
 pub(super) fn containers_of(
     pod: &PodView<'_>,
     live: &[ContainerRef],

@@ -136,6 +136,8 @@ impl FieldRequirement {
         let Some((left, right)) = term.split_once('=') else {
             return Err(FieldSelectorError(format!("expected FIELD=VALUE or FIELD!=VALUE, found {term:?}")));
         };
+        // The split was at the first `=`. So `!=` leaves its `!` on the left, and `==` its second `=` on the
+        // right.
         let is_negated = left.ends_with('!');
         let value = if is_negated { right } else { right.strip_prefix('=').unwrap_or(right) };
         let path = match left.strip_suffix('!').unwrap_or(left) {
@@ -164,7 +166,8 @@ fn split_terms(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Removes the backslashes of a value.
+/// Replaces `\\`, `\,` and `\=` in a value by the character after the backslash. Fails for any other
+/// backslash, and for an equals sign without one.
 fn unescape(value: &str) -> Result<Box<str>, FieldSelectorError> {
     let mut plain = String::with_capacity(value.len());
     let mut rest = value.chars();

@@ -28,12 +28,14 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Adds a record. `old` is the record with the same UID and name that it replaces.
+    /// Updates all indexes for the record `new`. `old` is the record that it replaces, if any, and must have
+    /// the same UID and name.
     pub(super) fn replace(&mut self, old: Option<&Record>, new: &Record) {
         if old.is_none() {
             self.names.insert(name_entry(new));
         }
 
+        // An agent is a pod with this label, which can be added and removed at any time.
         let was_agent = self.agents.contains(new.uid());
         let is_agent = new.labels().contains_key(VIEW_LABEL);
         if is_agent && !was_agent {

@@ -24,7 +24,7 @@ pub(crate) struct MaskCache<T> {
 }
 
 impl<T: Clone> MaskCache<T> {
-    /// Returns the cached answer with the fields in `mask`, or else the result of `make`.
+    /// Returns the cached answer for this field mask. If there is none, calls `make`, and caches its result.
     pub(crate) fn get_or_make(&self, mask: &Mask, make: impl FnOnce() -> T) -> T {
         self.idle.record_use();
         let cached = self.answers.load();
@@ -35,7 +35,8 @@ impl<T: Clone> MaskCache<T> {
 
         let answer = make();
         let mut answers: Vec<_> = cached.iter().cloned().chain([(mask.clone(), answer.clone())]).collect();
-        // Keep the newest answers with a mask. The answer with whole pods does not count, and always stays.
+        // Evict the oldest answer if more than `MAX_MASKS` have a mask. The answer with whole pods does not
+        // count, and always stays.
         let mut masked_newest_first = (0..answers.len()).rev().filter(|index| !answers[*index].0.is_all());
         if let Some(oldest) = masked_newest_first.nth(MAX_MASKS) {
             answers.remove(oldest);

@@ -19,9 +19,11 @@ const NAMED_FIELDS: usize = 5;
 pub(crate) struct NewerFields(Mutex<BTreeSet<(&'static str, u32)>>);
 
 impl NewerFields {
-    /// Looks at a pod that has changed. Logs the first pod with such fields.
+    /// Remembers the fields of a changed pod that this server's schema lacks, up to [`MAX_FIELDS`]. Logs a
+    /// warning when it finds the first such field since the start.
     pub(crate) fn record(&self, change: &PodChange) {
         let Some(pod) = change.new_state() else { return };
+        // The search skips the parts that the pod's old state had, too.
         let old = change.old_state().map_or(&[][..], |old| old.pod_bytes());
         let mut is_first = false;
         for_each_future_field(pod.pod_bytes(), old, &mut |message, number| {

@@ -98,7 +98,12 @@ impl Record {
         Self::with_buffer(encode_buffer(&pod.pod).into(), pod, live, old, revision, meter)
     }
 
-    /// Like [`Record::new`]. `buffer` is what [`encode_buffer`] returns for the pod.
+    /// Creates a record like [`Record::new`], from a `buffer` that [`encode_buffer`] has returned for the
+    /// pod.
+    ///
+    /// The buffer has three message heads, for ADDED, MODIFIED and GetPod, and then the encoded Pod. `live`
+    /// are the pod's containers and sandboxes in the runtime, and `old` is the record that this one replaces.
+    /// Fails if the encoded Pod is malformed.
     pub(super) fn with_buffer(
         buffer: Bytes,
         pod: &SourcePod,
@@ -123,17 +128,21 @@ impl Record {
             pod_ips: view.pod_ips,
             node_name: OnceLock::new(),
             revision,
+            // The offsets in the buffer. The heads of ADDED and MODIFIED have the same length.
             modified_at: small(heads.event_bytes),
             get_at: small(2 * heads.event_bytes),
             pod_at: small(heads.total_bytes),
+            // The meter counts the buffer's bytes until this record is dropped.
             owner: BufferOwner::This { _charge: meter.charge(buffer.len()) },
             buffer,
         })
     }
 
-    /// Returns a record that also knows the containers and sandboxes in `live`. It shares the bytes of this one, which
-    /// the history keeps in memory.
+    /// Returns a copy of this record that also knows the containers and sandboxes in `live`. The copy shares
+    /// the buffer with the encoded pod, which the history of changes keeps in memory anyway.
     pub(super) fn with_containers(self: &Arc<Self>, live: &[ContainerRef]) -> Self {
+        // Only the record that created the buffer counts it in the meter of memory. The copy keeps that
+        // record alive, so the buffer is counted once, for as long as it is used.
         let owner = match &self.owner {
             BufferOwner::This { .. } => self,
             BufferOwner::Earlier(owner) => owner,

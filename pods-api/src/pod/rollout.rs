@@ -11,10 +11,11 @@ pub(crate) const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "pods-a
 /// How long a server can take to become ready, with the pull of its image.
 const START_TIME: Duration = Duration::from_secs(120);
 
-/// Says why the pod of a server does not become available. `is_surge` says that an older server runs on its node.
+/// Returns a message for the user if this pod of pods-api, given as JSON, does not become available and so
+/// holds up a rollout. Returns `None` if the pod is fine, is terminating, or may still be starting.
 ///
-/// The start of its container is compared with `node_time`. Its creation time is by the API server's clock, for
-/// which `cluster_time` is only an estimate. Either clock can be fast, so the earlier time counts there.
+/// `is_surge` is whether an older server runs on the pod's node. The two times are the current time by the
+/// node's clock, and an estimate of it by the API server's clock.
 pub(crate) fn stall(
     pod: &Value,
     is_surge: bool,
@@ -27,12 +28,18 @@ pub(crate) fn stall(
 
     let container = &pod["status"]["containerStatuses"][0];
     let age = match &container["state"]["running"]["startedAt"] {
+        // The container does not run, so count from the pod's creation, which the API server has timed.
+        // Either clock can be fast, so use the earlier one.
         Value::Null => time_since(&metadata["creationTimestamp"], cluster_time.min(node_time)),
+        // The node has timed the start of the container.
         started => time_since(started, node_time),
     };
     let is_late = age.is_some_and(|age| age > START_TIME);
     let has_crashed =
         container["restartCount"].as_u64() > Some(0) || container["state"]["terminated"].is_object();
+
+    // A waiting reason such as `ImagePullBackOff` counts at once, and so does a crash beside an older server.
+    // Otherwise, the pod gets `START_TIME` to become ready.
     let reason = match container["state"]["waiting"]["reason"].as_str() {
         Some(reason) if reason != "ContainerCreating" => format!("is in {}", reason.escape_debug()),
         _ if is_surge && has_crashed => "has crashed".to_owned(),

@@ -182,21 +182,27 @@ impl SnapshotCursor {
         cursor
     }
 
-    /// Returns the messages of the next pods in pages, and their number: one pod, and its neighbours within `max_bytes`.
-    /// `None` if the caller must use the next record instead.
+    /// Returns the watch messages of the next pods as one slice of shared memory pages, and the number of
+    /// those pods. The cursor moves past them. The slice has at least one pod, and the following ones as far
+    /// as they fit into `max_bytes`.
     ///
-    /// A stalled watch keeps its pages, so a cursor gets no new ones while the process has `spare_bytes` more in pages
-    /// than the pods need.
+    /// Returns `None` after the last pod, and if the current chunk is not in pages. The caller then uses
+    /// [`Iterator::next`] instead.
+    ///
+    /// A stalled watch keeps its pages in memory. So a cursor gets no new ones while the pages of the process
+    /// exceed what the pods need by more than `spare_bytes`.
     pub(crate) fn next_in_pages(
         &mut self,
         layout: PageLayout,
         max_bytes: usize,
         spare_bytes: usize,
     ) -> Option<(Bytes, usize)> {
+        // Skip to a chunk that has a pod left.
         while self.index == self.current_chunk()?.records().len() {
             self.next_chunk();
         }
 
+        // Whether a chunk is sent from pages is decided at its first pod.
         let is_start_of_chunk = self.index == 0;
         if is_start_of_chunk && self.may_get_pages(spare_bytes) {
             self.pages = self.current_chunk()?.sync_pages(layout);

@@ -104,7 +104,8 @@ impl PodStore {
         Self::spawn_with(config, snapshot, meter, sink, NodeSetup::default())
     }
 
-    /// The same with what only a whole server knows.
+    /// Starts the store's thread like [`PodStore::spawn`], with the additional settings in `setup`. Returns
+    /// the handle for readers and sources, and the handle that stops the thread.
     pub(crate) fn spawn_with(
         config: &StoreConfig,
         snapshot: Arc<ArcCell<Snapshot>>,
@@ -120,12 +121,16 @@ impl PodStore {
             writer.doubt_manifests();
         }
         writer.pool = setup.pool;
+
+        // Nothing is sent on this channel. The thread ends when `stop` is dropped.
         let (stop, stopped) = channel::bounded(0);
         let thread = spawn_thread("store", move || run(writer, &queue, &stopped))?;
         Ok((store, StoreThread { stop, thread }))
     }
 
-    /// Returns the store with its writer and its queues, for tests that call the writer themselves.
+    /// Creates the store's handle, its writer, and the receiving ends of its queues, but starts no thread.
+    /// The caller runs the writer: [`PodStore::spawn_with`] does so on a new thread, and tests call it
+    /// directly.
     pub(crate) fn without_thread<S: EventSink>(
         config: &StoreConfig,
         snapshot: Arc<ArcCell<Snapshot>>,
@@ -230,6 +235,7 @@ fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: 
     let mut probe_runs = queues.probe_runs.clone();
     let mut node_readings = queues.node_readings.clone();
     loop {
+        // This channel fires when the writer's next timer is due.
         let due = writer.next_due().map_or_else(channel::never, channel::at);
         channel::select! {
             recv(stopped) -> _ => return,
@@ -245,7 +251,8 @@ fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: 
                     let batch = std::iter::once(first).chain(probe_runs.try_iter().take(MAX_BATCH - 1));
                     writer.apply_probes(batch, Now::read());
                 }
-                // A sender of updates can outlive all handles.
+                // All handles of the store were dropped, but a sender of updates can outlive them. So keep
+                // running, and only stop selecting this closed queue. The same holds for the next queue.
                 Err(channel::RecvError) => probe_runs = channel::never(),
             },
             recv(node_readings) -> reading => match reading {

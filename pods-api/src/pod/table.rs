@@ -111,6 +111,8 @@ impl PodTable {
     /// Inserts a record. Returns the previous record with the same UID.
     pub(super) fn insert(&mut self, record: &Arc<Record>) -> Option<Arc<Record>> {
         if self.chunks.is_empty() {
+            // A chunk's key is the lower bound of its UIDs. The first chunk has the empty key, so that every
+            // UID has a chunk.
             self.chunks.insert(PodUid::from("").into(), Arc::default());
         }
 
@@ -119,8 +121,10 @@ impl PodTable {
             .chunks
             .get_prev_mut(&SearchedUid::new(uid))
             .expect("the first chunk's key is below every UID");
+        // Published snapshots can share the chunk. In that case, this changes a copy.
         let chunk = Arc::make_mut(shared);
         let old = chunk.insert(record.clone());
+        // If the chunk has become too large, its upper parts become chunks of their own.
         for upper in chunk.split_all() {
             let key = upper.records().first().expect("a split leaves pods on both sides").uid().clone();
             self.chunks.insert(key.into(), Arc::new(upper));

@@ -115,6 +115,7 @@ impl<'a> Parser<'a> {
             (_, "in") => Ok(Operator::In(self.values()?)),
             (_, "notin") => Ok(Operator::NotIn(self.values()?)),
             (start, other) => {
+                // An empty word means that an ASCII symbol such as `(` follows, so show that symbol.
                 let found = if other.is_empty() { &self.rest()[..1] } else { other };
                 Err(error_at(start, format!("found {found:?}, expected one of = == != in notin < >")))
             }
