@@ -139,7 +139,9 @@ impl PageSplitter {
             remaining_bytes -= field_bytes;
             self.position = Position::InList { remaining_bytes };
 
-            if let (ITEMS_FIELD, Some(item)) = (field.number, field.bytes()) {
+            if field.number == ITEMS_FIELD
+                && let Some(item) = field.bytes()
+            {
                 self.unreturned_bytes -= item.len();
                 let item_at = field_bytes - item.len();
                 return Some(self.buffer.split_to(field_bytes).freeze().slice(item_at..));
