@@ -2,13 +2,13 @@
 //!
 //! The environment variable `PODS_API_BUILD_EBPF` has one of these values:
 //!
-//! - `auto`, the default: builds the programs if a toolchain is installed. Otherwise writes an empty file, and the
-//!   server reports that it was built without eBPF programs.
+//! - `auto`, the default: builds the programs if a toolchain is installed. Otherwise writes an empty file,
+//!   and the server reports that it was built without eBPF programs.
 //! - `require`: like `auto`, but fails if no toolchain is installed.
 //! - A path: copies this object file.
 //!
-//! A toolchain consists of `bpf-linker` and a compiler with `core` for the BPF target: either Debian's packages, which
-//! `cargo xtask setup` installs, or rustup's nightly with the component rust-src.
+//! A toolchain consists of `bpf-linker` and a compiler with `core` for the BPF target: either Debian's
+//! packages, which `cargo xtask setup` installs, or rustup's nightly with the component rust-src.
 
 // Cargo reads the instructions of a build script from stdout.
 #![allow(clippy::print_stdout)]
@@ -53,8 +53,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 );
             }
             Err(_) => {
-                // Run again when a program is installed there: it can be bpf-linker. If the directory is missing, cargo
-                // would compile the server in every build.
+                // Run again when a program is installed there: it can be bpf-linker. If the directory is
+                // missing, cargo would compile the server in every build.
                 let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(default_cargo_home);
                 let programs = home.map(|home| home.join("bin")).filter(|programs| programs.is_dir());
                 if let Some(programs) = &programs {
@@ -180,14 +180,14 @@ impl Toolchain {
     }
 }
 
-/// The directory in which the programs are built. All profiles and features of this package share it, so that the
-/// programs are built only once. `OUT_DIR` is `TARGET/PROFILE/build/PACKAGE-HASH/out`.
+/// The directory in which the programs are built. All profiles and features of this package share it, so that
+/// the programs are built only once. `OUT_DIR` is `TARGET/PROFILE/build/PACKAGE-HASH/out`.
 fn shared_directory(out: &Path) -> PathBuf {
     out.ancestors().nth(4).unwrap_or(out).join("ebpf")
 }
 
-/// Copies the object file without its debug information, which is nine tenths of it. BTF is kept. Copies the whole file
-/// if LLVM's tools are not installed.
+/// Copies the object file without its debug information, which is nine tenths of it. BTF is kept. Copies the
+/// whole file if LLVM's tools are not installed.
 fn strip(from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
     let debian = fs::read_dir("/usr/lib")
         .into_iter()
@@ -201,8 +201,8 @@ fn strip(from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Sets the flag `BTF_INT_CHAR` of the type `u8`, so that bpftool prints byte arrays as text. Rust has no type with
-/// that flag. Documentation/bpf/btf.rst of the kernel describes the format.
+/// Sets the flag `BTF_INT_CHAR` of the type `u8`, so that bpftool prints byte arrays as text. Rust has no
+/// type with that flag. Documentation/bpf/btf.rst of the kernel describes the format.
 fn mark_bytes_as_text(path: &Path) -> Result<(), Box<dyn Error>> {
     const MAGIC: u16 = 0xEB9F;
     const HEADER_BYTES: u32 = 24;

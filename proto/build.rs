@@ -1,5 +1,5 @@
-//! Generates messages, clients and servers from the `.proto` files, and the descriptor set that the server embeds. Uses
-//! protox, so protoc need not be installed.
+//! Generates messages, clients and servers from the `.proto` files, and the descriptor set that the server
+//! embeds. Uses protox, so protoc need not be installed.
 //!
 //! The descriptors have every field. A Rust type that was released has only the fields in `released.txt`.
 
@@ -72,8 +72,8 @@ fn marked_fields<'a>(schemas: &'a FileDescriptorSet, marker: &str) -> Vec<(&'a s
     fields
 }
 
-/// Declares `bytes` fields that have an encoded pod as `Pod`. The encoding is the same, but clients that ask the server
-/// for its schemas, such as grpcurl, print the pod instead of its bytes.
+/// Declares `bytes` fields that have an encoded pod as `Pod`. The encoding is the same, but clients that ask
+/// the server for its schemas, such as grpcurl, print the pod instead of its bytes.
 fn declare_pods(schemas: &mut FileDescriptorSet) {
     for schema in &mut schemas.file {
         let fields = schema.message_type.iter_mut().flat_map(|message| &mut message.field);
@@ -92,7 +92,8 @@ fn declare_pods(schemas: &mut FileDescriptorSet) {
     }
 }
 
-/// Writes the code for these schemas to `file`. Returns their descriptors, and the fields that the code lacks.
+/// Writes the code for these schemas to `file`. Returns their descriptors, and the fields that the code
+/// lacks.
 fn generate(schemas: &[&str], file: &str) -> anyhow::Result<(FileDescriptorSet, Vec<(String, String)>)> {
     let set = protox::compile(schemas, ["."]).with_context(|| format!("compiling {schemas:?}"))?;
     let mut frozen = set.clone();
@@ -146,8 +147,8 @@ impl ReleasedTypes {
         Self { numbers: numbers.collect(), dropped: Vec::new(), own_dropped: Vec::new(), new: Vec::new() }
     }
 
-    /// Drops the new fields and values of the released types in a package or a message. These must come last in their
-    /// type, because comments refer to the position of their field.
+    /// Drops the new fields and values of the released types in a package or a message. These must come last
+    /// in their type, because comments refer to the position of their field.
     fn freeze(&mut self, parent: &str, messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto]) {
         let full_name = |name: &str| format!("{parent}.{name}").trim_start_matches('.').to_owned();
         for enumeration in enums {

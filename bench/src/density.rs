@@ -36,8 +36,8 @@ const QUICK_NODES: &[(usize, usize)] =
 /// Options of `density`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DensityOptions {
-    /// A node as PODSxBYTES. Can be repeated [default: 100 to 10,000 pods of 6 kB, and nodes with pods of 15 and 40
-    /// kB].
+    /// A node as PODSxBYTES. Can be repeated [default: 100 to 10,000 pods of 6 kB, and nodes with pods of 15
+    /// and 40 kB].
     #[arg(long = "node", value_parser = parse_node)]
     nodes: Vec<(usize, usize)>,
 }

@@ -3,15 +3,15 @@
 //! A module imports only those below it in this list:
 //!
 //! 1. `commands`: the command line.
-//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `peaks`, `resume`: the experiments.
-//!    `soak`: a long test with faults. `setup` is their common input.
+//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `peaks`, `resume`: the
+//!    experiments. `soak`: a long test with faults. `setup` is their common input.
 //! 3. `launch`: starts pods-api and the comparison servers.
 //! 4. `servers`: the comparison servers, and simulated sources of pods.
 //! 5. `load`: loads a server over sockets, and changes its pods.
 //! 6. `floor`, `client`: the protocols, without I/O.
 //!
-//! All of them use these: `generate` makes pods, `measure` reads the costs of a process, and `report` stores and shows
-//! results.
+//! All of them use these: `generate` makes pods, `measure` reads the costs of a process, and `report` stores
+//! and shows results.
 
 #![forbid(unsafe_code)]
 

@@ -24,7 +24,8 @@ const NODE: PodPlan = PodPlan { pods: 500, pod_bytes: 6_000 };
 const ROUNDS: usize = 5;
 const CALLS_PER_SECOND: f64 = 1_000.0;
 
-/// The connections of the greedy caller, and the calls on each. The calls exceed its share of watches and of memory.
+/// The connections of the greedy caller, and the calls on each. The calls exceed its share of watches and of
+/// memory.
 const CONNECTIONS: usize = 250;
 const CALLS: usize = 16;
 /// After these calls, the greedy caller makes a few more in each pause. They fail.
@@ -44,11 +45,12 @@ const PINGS: usize = 45;
 struct GreedyCaller(Child);
 
 impl GreedyCaller {
-    /// Starts the greedy caller, and waits until it has reached its limits. It runs a copy of this program, because the
-    /// server identifies callers of root by their executable.
+    /// Starts the greedy caller, and waits until it has reached its limits. It runs a copy of this program,
+    /// because the server identifies callers of root by their executable.
     ///
-    /// The other client uses the same CPU, and must wait only for the server. So the greedy caller runs while that CPU
-    /// is idle. A low priority is not enough: the other client could wait 3 ms until the kernel interrupts this one.
+    /// The other client uses the same CPU, and must wait only for the server. So the greedy caller runs while
+    /// that CPU is idle. A low priority is not enough: the other client could wait 3 ms until the kernel
+    /// interrupts this one.
     fn start(server: &RunningServer) -> anyhow::Result<Self> {
         let directory = server.target.socket.parent().context("the path of the socket has no directory")?;
         let program = directory.join("neighbour");
@@ -163,7 +165,8 @@ fn send_unfinished_requests(server: &RunningServer) -> anyhow::Result<Vec<RawCli
     (0..UNFINISHED_REQUESTS).map(send).collect()
 }
 
-/// Measures PINGs on an idle connection: alone, and each right after another connection has opened and reset watches.
+/// Measures PINGs on an idle connection: alone, and each right after another connection has opened and reset
+/// watches.
 fn measure_pings(server: &RunningServer) -> anyhow::Result<(LatencySummary, LatencySummary)> {
     let mut client = RawClient::connect(&server.target.socket)?;
     client.ping()?;

@@ -1,8 +1,9 @@
-//! The peak of the resident memory of pods-api while it reads all pods: at a first start, a relist, a restart and a
-//! handover.
+//! The peak of the resident memory of pods-api while it reads all pods: at a first start, a relist, a restart
+//! and a handover.
 //!
-//! The API server and the kubelet's Pods API are simulated, and have the same pods. The kubelet has rejected these pods,
-//! so they have no containers. The server runs without eBPF, whose maps do not grow with the pods.
+//! The API server and the kubelet's Pods API are simulated, and have the same pods. The kubelet has rejected
+//! these pods, so they have no containers. The server runs without eBPF, whose maps do not grow with the
+//! pods.
 
 use std::time::{Duration, Instant};
 
@@ -125,8 +126,8 @@ impl<'a> MeasuredNode<'a> {
         RunningServer::spawn(PODS_API, command, socket, ServerCgroups::default())
     }
 
-    /// Waits until the server has this number of lists from the API server, and the kubelet's pods from both the start
-    /// of its watch and a call of `ListPods`. Returns its peak in bytes.
+    /// Waits until the server has this number of lists from the API server, and the kubelet's pods from both
+    /// the start of its watch and a call of `ListPods`. Returns its peak in bytes.
     fn peak_after_lists(&self, server: &RunningServer, api_server_lists: u32) -> anyhow::Result<u64> {
         self.wait_until(server, STEP, || {
             Ok(server.metric(API_SERVER_LISTS)? >= f64::from(api_server_lists)
@@ -137,7 +138,8 @@ impl<'a> MeasuredNode<'a> {
         Ok(server.memory()?.peak)
     }
 
-    /// Repeats `holds` until it is true. An error counts as false, because a server that starts has no metrics yet.
+    /// Repeats `holds` until it is true. An error counts as false, because a server that starts has no
+    /// metrics yet.
     fn wait_until(
         &self,
         server: &RunningServer,

@@ -1,5 +1,5 @@
-//! Measures the cost of resuming all watches of a node after their connections were lost, and that of as many initial
-//! syncs.
+//! Measures the cost of resuming all watches of a node after their connections were lost, and that of as many
+//! initial syncs.
 
 use crate::generate::PodPlan;
 use crate::load::{self, WatchStartCost};

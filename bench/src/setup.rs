@@ -23,7 +23,8 @@ pub(crate) struct ExperimentSetup {
     pub(crate) is_quick: bool,
     /// A CPU for the server and another one for the client. `None` if this process may use only one.
     cpus: Option<(usize, usize)>,
-    /// Set by SIGINT and SIGTERM. Their default action would end the process without removing servers and files.
+    /// Set by SIGINT and SIGTERM. Their default action would end the process without removing servers and
+    /// files.
     interrupted: Arc<AtomicBool>,
 }
 
@@ -68,7 +69,8 @@ impl ExperimentSetup {
         Ok(ServerProgram { name, pods_api: Some((self.pods_api()?.to_owned(), arguments)) })
     }
 
-    /// Creates a simulated node. Its servers use one CPU, and this thread and its later children use another one.
+    /// Creates a simulated node. Its servers use one CPU, and this thread and its later children use another
+    /// one.
     pub(crate) fn simulated_node(
         &self,
         plan: PodPlan,

@@ -309,7 +309,8 @@ fn results_with_a_quota_are_stored_separately() {
     assert!(is_throttled(quota) && !is_throttled(compare));
 }
 
-/// Runs a command that needs a Kubernetes node, and returns its output. `None` if this machine cannot run a node.
+/// Runs a command that needs a Kubernetes node, and returns its output. `None` if this machine cannot run a
+/// node.
 fn bench_on_kubernetes_node(arguments: &[&str]) -> Option<String> {
     can_run(&[Need::Nextest]).then_some(())?;
     let output = bench(&[arguments, &["--ours", &pods_api()]].concat());

@@ -3,12 +3,12 @@
 use core::ffi::CStr;
 use core::mem::size_of;
 
-/// Version of [`CgroupEntry`]. It changes when an existing field changes. New fields at the end do not change it:
-/// readers detect them by the map's value size.
+/// Version of [`CgroupEntry`]. It changes when an existing field changes. New fields at the end do not change
+/// it: readers detect them by the map's value size.
 pub const ENTRY_VERSION: u32 = 1;
 
-/// Flag in [`CgroupEntry::flags`]: `namespace` and `name` are set. The UID comes from the cgroup's path and is known
-/// immediately; namespace and name are known once a source reports the pod.
+/// Flag in [`CgroupEntry::flags`]: `namespace` and `name` are set. The UID comes from the cgroup's path and
+/// is known immediately; namespace and name are known once a source reports the pod.
 pub const FLAG_NAMED: u32 = 1 << 0;
 /// Flag in [`CgroupEntry::flags`]: the cgroup belongs to a container, and `container_id` is set.
 pub const FLAG_CONTAINER: u32 = 1 << 1;

@@ -4,8 +4,8 @@ use core::mem::size_of;
 
 /// The value of the map `pods_counters`, one for each CPU.
 ///
-/// Each event that passes the filters counts once: as sent, or by the reason for which it is missing. An entry that does
-/// not get into a map counts, too.
+/// Each event that passes the filters counts once: as sent, or by the reason for which it is missing. An
+/// entry that does not get into a map counts, too.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
@@ -13,7 +13,8 @@ pub struct Counters {
     pub sent: u64,
     /// Lost because the ring buffer was full.
     pub ring_full: u64,
-    /// Lost creations of cgroups whose path does not fit into an event. Later events of these cgroups are sent.
+    /// Lost creations of cgroups whose path does not fit into an event. Later events of these cgroups are
+    /// sent.
     pub path_too_long: u64,
     /// Lost because kernel memory could not be read.
     pub read_failed: u64,
@@ -25,7 +26,8 @@ pub struct Counters {
     pub over_share: u64,
 }
 
-/// An index of the array `pods_created`. Its numbers show whether the server has read the events of all new cgroups.
+/// An index of the array `pods_created`. Its numbers show whether the server has read the events of all new
+/// cgroups.
 #[repr(u32)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -52,8 +54,8 @@ impl Counters {
         ]
     }
 
-    /// Returns the number of lost events, after which the server scans all cgroups. Does not include the full maps,
-    /// because a scan would not make room in them.
+    /// Returns the number of lost events, after which the server scans all cgroups. Does not include the full
+    /// maps, because a scan would not make room in them.
     #[must_use]
     pub const fn lost(&self) -> u64 {
         self.ring_full + self.path_too_long + self.read_failed

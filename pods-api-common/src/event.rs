@@ -2,8 +2,9 @@
 
 use core::mem::size_of;
 
-/// Space for a path with its NUL. The longest known paths have 330 bytes: those of a node that runs in a container of
-/// another node. If a path does not fit, the event is lost, and the server finds the cgroup by a scan.
+/// Space for a path with its NUL. The longest known paths have 330 bytes: those of a node that runs in a
+/// container of another node. If a path does not fit, the event is lost, and the server finds the cgroup by a
+/// scan.
 pub const PATH_BYTES: usize = 512;
 
 /// The type of an event.
@@ -59,7 +60,8 @@ pub struct EventHeader {
 }
 
 impl EventHeader {
-    /// Parses an event into its kind, header and path. Returns `None` if it has another format than this version's.
+    /// Parses an event into its kind, header and path. Returns `None` if it has another format than this
+    /// version's.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<(EventKind, Self, &[u8])> {
         let (kind, rest) = bytes.split_first_chunk()?;

@@ -1,8 +1,8 @@
 //! Types that the eBPF programs and the server share: events in the ring buffer and entries of the maps.
 //!
-//! Every type is `repr(C)` and has no padding, so that the kernel and the server agree on each byte. Assertions check
-//! this at compile time. Numbers are in the machine's byte order. `docs/bpf-map.md` documents the map that other
-//! programs can read.
+//! Every type is `repr(C)` and has no padding, so that the kernel and the server agree on each byte.
+//! Assertions check this at compile time. Numbers are in the machine's byte order. `docs/bpf-map.md`
+//! documents the map that other programs can read.
 
 #![no_std]
 #![deny(unsafe_code)]
@@ -39,7 +39,8 @@ pub mod map {
     pub const CGROUPS: &str = "pods_cgroups";
     /// The same entries as in [`CGROUPS`], with room for [`MAP_ENTRIES`](crate::MAP_ENTRIES).
     pub const LARGE_CGROUPS: &str = "pods_cgroups16k";
-    /// Per-CPU numbers of the events that are only counted, in the order of [`EventKind::ALL`](crate::EventKind::ALL).
+    /// Per-CPU numbers of the events that are only counted, in the order of
+    /// [`EventKind::ALL`](crate::EventKind::ALL).
     pub const UNSENT: &str = "pods_unsent";
     /// A `u64` for each [`CgroupCount`](crate::CgroupCount).
     pub const UNREPORTED: &str = "pods_created";
@@ -50,8 +51,8 @@ pub mod map {
 mod plain {
     use super::{CgroupEntry, Counters, EndedProcess, ProcessEntry, TrackedCgroup};
 
-    // SAFETY: the type is `repr(C)`, `Copy` and has no padding (asserted in its module). Every bit pattern is valid,
-    // because the fields are integers and byte arrays.
+    // SAFETY: the type is `repr(C)`, `Copy` and has no padding (asserted in its module). Every bit pattern is
+    // valid, because the fields are integers and byte arrays.
     unsafe impl aya::Pod for CgroupEntry {}
 
     // SAFETY: as for `CgroupEntry`.

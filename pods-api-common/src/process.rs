@@ -1,10 +1,10 @@
-//! What the eBPF programs know of processes: the entries of `pods_processes` and `pods_ended`, and the answers of the
-//! program `pods_peer`.
+//! What the eBPF programs know of processes: the entries of `pods_processes` and `pods_ended`, and the
+//! answers of the program `pods_peer`.
 
 use core::mem::size_of;
 
-/// The number of slots in the array `pods_ended` on a small machine. A process uses the slot of its ID modulo the number
-/// of slots.
+/// The number of slots in the array `pods_ended` on a small machine. A process uses the slot of its ID modulo
+/// the number of slots.
 pub const ENDED_SLOTS: u32 = 32_768;
 /// How long an ended process is found, unless another one needs its ID or its slot earlier.
 pub const ENDED_KEEP_NANOS: u64 = 10_000_000_000;

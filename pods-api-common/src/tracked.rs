@@ -1,14 +1,16 @@
-//! Entries of the map `pods_tracked`: what a cgroup is, and how much of its share of the maps and the ring buffer a pod
-//! uses.
+//! Entries of the map `pods_tracked`: what a cgroup is, and how much of its share of the maps and the ring
+//! buffer a pod uses.
 //!
-//! No lock guards an entry, so a count can be off by a few. The counts only limit a pod, and identify nothing.
+//! No lock guards an entry, so a count can be off by a few. The counts only limit a pod, and identify
+//! nothing.
 
 use core::mem::size_of;
 
-/// The size of `pods_tracked` and `pods_cgroups16k`. 1,000 pods of four containers have 11,000 cgroups with crun.
+/// The size of `pods_tracked` and `pods_cgroups16k`. 1,000 pods of four containers have 11,000 cgroups with
+/// crun.
 pub const MAP_ENTRIES: u32 = 16_384;
-/// The number of slots in the array `pods_outside`. A cgroup uses the slot of its ID modulo this number, which is prime
-/// because IDs grow in even steps.
+/// The number of slots in the array `pods_outside`. A cgroup uses the slot of its ID modulo this number,
+/// which is prime because IDs grow in even steps.
 #[doc(hidden)]
 pub const OUTSIDE_SLOTS: u32 = 16_381;
 /// The most containers of one pod in `pods_tracked`. Further ones count as cgroups below a container.
@@ -117,8 +119,8 @@ impl RecentCount {
 
 /// Returns the position after the first eight bytes that match.
 ///
-/// The text ends at a NUL. With a length as the end of the loop, the compiler would compare for equality, and older
-/// verifiers cannot derive a limit from that.
+/// The text ends at a NUL. With a length as the end of the loop, the compiler would compare for equality, and
+/// older verifiers cannot derive a limit from that.
 #[inline]
 fn find_end(text: &[u8], matches: impl Fn(u64) -> bool) -> Option<usize> {
     let mut window = 0;

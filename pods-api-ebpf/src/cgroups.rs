@@ -1,7 +1,7 @@
 //! Keeps the map of tracked cgroups, and finds the one that another cgroup belongs to.
 //!
-//! A container can create any number of cgroups below its own, as any user. They get no entries, so they cannot fill
-//! the map. What happens in them counts for the container.
+//! A container can create any number of cgroups below its own, as any user. They get no entries, so they
+//! cannot fill the map. What happens in them counts for the container.
 
 use aya_ebpf::helpers::generated::bpf_get_current_cgroup_id;
 use pods_api_common::{OUTSIDE_SLOTS, POD_CONTAINERS, RecentCount, Role, TrackedCgroup};
@@ -12,16 +12,18 @@ use crate::maps::{OUTSIDE, TRACKED};
 
 /// The most cgroups that [`owner`] looks at.
 pub const MAX_DEPTH: u32 = 32;
-/// The events of cgroups below containers that one pod can cause at once. systemd creates about 50 when it starts.
+/// The events of cgroups below containers that one pod can cause at once. systemd creates about 50 when it
+/// starts.
 const NESTED_EVENTS: u32 = 256;
-/// The victims of the OOM killer that one container can report at once. Each makes the server ask the runtime.
+/// The victims of the OOM killer that one container can report at once. Each makes the server ask the
+/// runtime.
 const VICTIMS: u32 = 4;
 
 /// The entry of a tracked cgroup.
 #[inline(always)]
 pub fn entry(id: u64) -> Option<&'static mut TrackedCgroup> {
-    // SAFETY: the map is preallocated and exists as long as the program. Other CPUs can write the counts at the same
-    // time, but all values are valid.
+    // SAFETY: the map is preallocated and exists as long as the program. Other CPUs can write the counts at
+    // the same time, but all values are valid.
     TRACKED.get_ptr_mut(id).map(|entry| unsafe { &mut *entry })
 }
 

@@ -1,7 +1,7 @@
 //! Sends events to the ring buffer, and counts sent and lost events.
 //!
-//! Each event wakes the reader, which takes an interrupt. A pod can start any number of ordinary processes, and the server
-//! reads their maps when it needs them. So their events are only counted.
+//! Each event wakes the reader, which takes an interrupt. A pod can start any number of ordinary processes,
+//! and the server reads their maps when it needs them. So their events are only counted.
 
 use core::mem::size_of;
 use core::ptr::from_ref;
@@ -23,15 +23,15 @@ pub fn report(kind: EventKind, cgroup_id: u64, pid: u32, value: u32) {
 #[inline(always)]
 pub fn count_unsent(kind: EventKind) {
     if let Some(counts) = UNSENT.get_ptr_mut(0) {
-        // SAFETY: the map exists as long as the program. Only one program writes this number, and the kernel never runs
-        // it twice on one CPU.
+        // SAFETY: the map exists as long as the program. Only one program writes this number, and the kernel
+        // never runs it twice on one CPU.
         let counts = unsafe { &mut *counts };
         counts[kind as usize - 1] += 1;
     }
 }
 
-/// Sends the event of a new cgroup. [`path::read`](crate::path::read) has written the path into the event, and has
-/// returned its length.
+/// Sends the event of a new cgroup. [`path::read`](crate::path::read) has written the path into the event,
+/// and has returned its length.
 #[inline(always)]
 pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) -> Option<()> {
     if length >= PATH_BYTES {
@@ -48,8 +48,8 @@ pub fn report_path(event: &mut PathEvent, length: usize, cgroup_id: u64) -> Opti
     let bytes = (size_of::<EventHeader>() + length) as u64;
     let ring = from_ref(&EVENTS).cast_mut().cast();
     let flags = BPF_RB_FORCE_WAKEUP.into();
-    // SAFETY: the event is a valid map value. `bytes` covers the header and a part of the path, because `length` is
-    // less than `PATH_BYTES`.
+    // SAFETY: the event is a valid map value. `bytes` covers the header and a part of the path, because
+    // `length` is less than `PATH_BYTES`.
     let outcome = unsafe { bpf_ringbuf_output(ring, from_ref(event).cast_mut().cast(), bytes, flags) };
     count_outcome(outcome == 0);
     *cgroup_count(CgroupCount::Reported)? += u64::from(outcome == 0);
@@ -82,8 +82,8 @@ pub fn count(field: fn(&mut Counters) -> &mut u64) {
     }
 }
 
-/// Adds to a number that several programs write. Even in a map for each CPU, one of them can preempt another, which would
-/// then write back an old value.
+/// Adds to a number that several programs write. Even in a map for each CPU, one of them can preempt another,
+/// which would then write back an old value.
 #[inline(always)]
 pub fn add_atomically(number: &mut u64, amount: i64) {
     // SAFETY: the reference is valid and aligned. `core` has no atomic addition for this target.

@@ -1,5 +1,5 @@
-//! Reads structures of the kernel. One build works on all kernels, because the server sets the read-only globals below
-//! before it loads the programs (`source/kernel/offsets.rs`).
+//! Reads structures of the kernel. One build works on all kernels, because the server sets the read-only
+//! globals below before it loads the programs (`source/kernel/offsets.rs`).
 
 use core::ffi::c_void;
 
@@ -78,8 +78,8 @@ globals!(
 pub struct Cgroup(*const c_void);
 
 impl Cgroup {
-    /// Returns `None` for cgroups of v1 hierarchies. On a hybrid node the tracepoints fire for every hierarchy, and the
-    /// IDs of cgroups are unique only within one hierarchy.
+    /// Returns `None` for cgroups of v1 hierarchies. On a hybrid node the tracepoints fire for every
+    /// hierarchy, and the IDs of cgroups are unique only within one hierarchy.
     #[inline(always)]
     pub fn of_cgroup2(cgroup: *const c_void) -> Option<Self> {
         let root: *const c_void = read(cgroup, &CGROUP_ROOT)?;
@@ -100,8 +100,8 @@ impl Cgroup {
         read(read(self.0, &CGROUP_KN)?, &KN_NAME)
     }
 
-    /// The cgroup above this one. A `struct cgroup` begins with its `cgroup_subsys_state`, which points to that of the
-    /// parent.
+    /// The cgroup above this one. A `struct cgroup` begins with its `cgroup_subsys_state`, which points to
+    /// that of the parent.
     #[inline(always)]
     pub fn parent(self) -> Option<Self> {
         non_null(read(self.0, &CSS_PARENT)?).map(Self)
@@ -155,8 +155,8 @@ impl Task {
         read(set, &CSS_DFL_CGRP).map(Cgroup)
     }
 
-    /// The status that `waitpid` will report for its process, whose last thread exits. See `wait_task_zombie` in
-    /// kernel/exit.c.
+    /// The status that `waitpid` will report for its process, whose last thread exits. See `wait_task_zombie`
+    /// in kernel/exit.c.
     #[inline(always)]
     pub fn wait_status(self) -> Option<u32> {
         let signal: *const c_void = read(self.0, &TASK_SIGNAL)?;
@@ -167,8 +167,9 @@ impl Task {
         read(read(self.0, &TASK_LEADER)?, &TASK_EXIT_CODE)
     }
 
-    /// If the process is the first of a PID namespace in which `reboot` was called, the signal that stands for this. The
-    /// kernel kills the process, and replaces its status only after the tracepoint (`zap_pid_ns_processes`).
+    /// If the process is the first of a PID namespace in which `reboot` was called, the signal that stands
+    /// for this. The kernel kills the process, and replaces its status only after the tracepoint
+    /// (`zap_pid_ns_processes`).
     #[inline(always)]
     fn reboot_signal(self) -> Option<u32> {
         let pid = non_null(read(read(self.0, &TASK_LEADER)?, &TASK_THREAD_PID)?)?;
@@ -180,10 +181,11 @@ impl Task {
         read(read(innermost, &UPID_NAMESPACE)?, &NAMESPACE_REBOOT).filter(|signal| *signal != 0)
     }
 
-    /// The first thread of the process that connected a UNIX socket of this task. `None` if its parent has waited for
-    /// it, which frees its ID.
+    /// The first thread of the process that connected a UNIX socket of this task. `None` if its parent has
+    /// waited for it, which frees its ID.
     ///
-    /// The socket refers to the `struct pid` of that process. A later process with the same number has another one.
+    /// The socket refers to the `struct pid` of that process. A later process with the same number has
+    /// another one.
     #[inline(always)]
     pub fn peer_of(self, descriptor: u32) -> Option<Self> {
         let table: *const c_void = read(read(self.0, &TASK_FILES)?, &FILES_TABLE)?;
@@ -235,8 +237,8 @@ pub fn now() -> u64 {
 /// Whether the exiting thread is the last one of its process. `ctx` is the context of `sched_process_exit`.
 #[inline(always)]
 pub fn is_group_dead(ctx: &RawTracePointContext) -> Option<bool> {
-    // The global is constant, so the verifier removes the other branch. This is necessary, because the kernel does not
-    // attach a program that reads an argument which the tracepoint does not have.
+    // The global is constant, so the verifier removes the other branch. This is necessary, because the kernel
+    // does not attach a program that reads an argument which the tracepoint does not have.
     if EXIT_HAS_GROUP_DEAD.load() == 1 {
         return Some(ctx.arg::<u8>(1) != 0);
     }
@@ -244,8 +246,8 @@ pub fn is_group_dead(ctx: &RawTracePointContext) -> Option<bool> {
     Task(ctx.arg(0)).live_threads().map(|live| live == 0)
 }
 
-/// The task that the OOM killer has chosen. Older kernels give only its ID, which is the error, unless it is of the
-/// current process. That ID is the kernel's, so a node in a container gets `None`.
+/// The task that the OOM killer has chosen. Older kernels give only its ID, which is the error, unless it is
+/// of the current process. That ID is the kernel's, so a node in a container gets `None`.
 #[inline(always)]
 pub fn oom_victim(ctx: &RawTracePointContext) -> Result<Task, Option<u32>> {
     if VICTIM_IS_TASK.load() == 1 {

@@ -1,14 +1,14 @@
-//! The eBPF programs of pods-api. They report changes of the cgroups and processes of pods to the server, and check
-//! its callers.
+//! The eBPF programs of pods-api. They report changes of the cgroups and processes of pods to the server, and
+//! check its callers.
 //!
-//! The programs use raw tracepoints (see docs/design.md). The server reads the offsets of fields and
-//! the types of arguments from the running kernel's BTF, and stores them in read-only globals (`kernel`). So the
-//! programs do not depend on a kernel version. Events of other cgroups are filtered out before anything is sent. If an
-//! event cannot be sent, it is counted (`events`).
+//! The programs use raw tracepoints (see docs/design.md). The server reads the offsets of fields and the
+//! types of arguments from the running kernel's BTF, and stores them in read-only globals (`kernel`). So the
+//! programs do not depend on a kernel version. Events of other cgroups are filtered out before anything is
+//! sent. If an event cannot be sent, it is counted (`events`).
 //!
-//! From Linux 7.0 on, a task can be preempted in a program. Until it continues, the kernel skips that program for the other
-//! tasks of its CPU, but runs the other programs. The server reads how often that has happened, and repairs the maps
-//! (`source/kernel/skips.rs`).
+//! From Linux 7.0 on, a task can be preempted in a program. Until it continues, the kernel skips that program
+//! for the other tasks of its CPU, but runs the other programs. The server reads how often that has happened,
+//! and repairs the maps (`source/kernel/skips.rs`).
 
 #![no_std]
 #![no_main]
@@ -33,11 +33,12 @@ use crate::maps::{CGROUPS, FIRSTS, LARGE_CGROUPS};
 
 /// `cgroup_mkdir(struct cgroup *cgrp, const char *path)`
 ///
-/// A new cgroup belongs to a pod if it is on this node, and its path contains `kubepods`, as in every layout. Only this
-/// program reads the path: it adds the cgroup's ID to `pods_tracked`, in which the other programs look up their cgroups.
+/// A new cgroup belongs to a pod if it is on this node, and its path contains `kubepods`, as in every layout.
+/// Only this program reads the path: it adds the cgroup's ID to `pods_tracked`, in which the other programs
+/// look up their cgroups.
 ///
-/// Outside of pods, cgroups that other users create are ignored, even if they have such a path. Otherwise these users
-/// could fill the maps and the ring buffer.
+/// Outside of pods, cgroups that other users create are ignored, even if they have such a path. Otherwise
+/// these users could fill the maps and the ring buffer.
 ///
 /// A cgroup whose path proves that it belongs to no pod goes into `pods_outside`.
 #[raw_tracepoint(tracepoint = "cgroup_mkdir")]
@@ -81,8 +82,8 @@ fn report_cgroup(ctx: &RawTracePointContext, cgroup: Cgroup, id: u64) -> Option<
 
 /// `cgroup_rmdir(struct cgroup *cgrp, const char *path)`
 ///
-/// `cgroup_release` would be too late: it waits for the last reference, which the memory controller can keep for an
-/// unlimited time.
+/// `cgroup_release` would be too late: it waits for the last reference, which the memory controller can keep
+/// for an unlimited time.
 #[raw_tracepoint(tracepoint = "cgroup_rmdir")]
 fn pods_rmdir(ctx: RawTracePointContext) -> Option<()> {
     let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
@@ -109,10 +110,11 @@ fn pods_populated(ctx: RawTracePointContext) -> Option<()> {
     Some(())
 }
 
-/// `cgroup_attach_task(struct cgroup *dst_cgrp, const char *path, struct task_struct *task, bool threadgroup)`
+/// `cgroup_attach_task(struct cgroup *dst_cgrp, const char *path, struct task_struct *task, bool
+/// threadgroup)`
 ///
-/// Fires once if a whole process is moved, with its first thread as `task`. Also fires for a thread that is moved
-/// alone. Then the process itself stays in its cgroup.
+/// Fires once if a whole process is moved, with its first thread as `task`. Also fires for a thread that is
+/// moved alone. Then the process itself stays in its cgroup.
 #[raw_tracepoint(tracepoint = "cgroup_attach_task")]
 fn pods_attach(ctx: RawTracePointContext) -> Option<()> {
     let cgroup = Cgroup::of_cgroup2(ctx.arg(0))?;
@@ -167,7 +169,8 @@ fn pods_exec(ctx: RawTracePointContext) -> Option<()> {
     Some(())
 }
 
-/// `sched_process_exit(struct task_struct *p, bool group_dead)`. Older kernels do not have the second argument.
+/// `sched_process_exit(struct task_struct *p, bool
+/// group_dead)`. Older kernels do not have the second argument.
 ///
 /// Fires for each thread. The process ends with its last thread, which is not always the first one.
 #[raw_tracepoint(tracepoint = "sched_process_exit")]
@@ -184,10 +187,11 @@ fn pods_exit(ctx: RawTracePointContext) -> Option<()> {
         None => return None,
     };
     let wait_status = Task(ctx.arg(0)).wait_status()?;
-    // The server adds a first process and then reads its slot. This is the opposite order, so one side finds the exit.
+    // The server adds a first process and then reads its slot. This is the opposite order, so one side finds
+    // the exit.
     processes::record_end(pid, id, wait_status);
-    // If the last two threads exit at the same time on two CPUs, both can find no live thread. Only the one that
-    // removes an entry reports the exit.
+    // If the last two threads exit at the same time on two CPUs, both can find no live thread. Only the one
+    // that removes an entry reports the exit.
     let is_first = FIRSTS.remove(pid).is_ok();
     let is_repeated = known.is_some() && !processes::remove_from(pid, id);
     // This comes last, because the server's thread can preempt the task that wakes it.
@@ -215,11 +219,12 @@ fn pods_oom(ctx: RawTracePointContext) -> Option<()> {
     Some(())
 }
 
-/// Checks the process that connected a UNIX socket, and returns a [`PeerState`]. The arguments are the server's
-/// descriptor of the socket, and the ID of the tracked cgroup in or below which the server expects the process.
+/// Checks the process that connected a UNIX socket, and returns a [`PeerState`]. The arguments are the
+/// server's descriptor of the socket, and the ID of the tracked cgroup in or below which the server expects
+/// the process.
 ///
-/// This program is not attached. The server runs it on its own thread (`BPF_PROG_RUN`). The attribute `raw_tracepoint`
-/// would drop the result.
+/// This program is not attached. The server runs it on its own thread (`BPF_PROG_RUN`). The attribute
+/// `raw_tracepoint` would drop the result.
 #[unsafe(no_mangle)]
 #[unsafe(link_section = "raw_tp")]
 fn pods_peer(ctx: *mut core::ffi::c_void) -> u32 {

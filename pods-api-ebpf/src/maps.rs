@@ -1,8 +1,9 @@
-//! The maps of the programs. Their types are in the object's BTF, so `bpftool map dump` shows the names of the fields.
+//! The maps of the programs. Their types are in the object's BTF, so `bpftool map dump` shows the names of
+//! the fields.
 //!
-//! All maps are preallocated. Before Linux 6.1, the kernel logs a warning when a tracing program uses a map that allocates
-//! memory as it fills. This would also affect other programs that read `pods_cgroups`. The loader sizes the maps of
-//! processes for the machine (`source/kernel/map_sizes.rs`).
+//! All maps are preallocated. Before Linux 6.1, the kernel logs a warning when a tracing program uses a map
+//! that allocates memory as it fills. This would also affect other programs that read `pods_cgroups`. The
+//! loader sizes the maps of processes for the machine (`source/kernel/map_sizes.rs`).
 
 use aya_ebpf::btf_maps::{Array, HashMap, PerCpuArray, RingBuf};
 use aya_ebpf::macros::btf_map;
@@ -31,8 +32,8 @@ pub static CREATED: Array<u64, 3> = Array::new();
 #[btf_map(name = "pods_outside")]
 pub static OUTSIDE: Array<u64, { OUTSIDE_SLOTS as usize }> = Array::new();
 
-/// The cgroups whose events are reported: those that root or the node's user has created from `kubepods` down to the
-/// containers.
+/// The cgroups whose events are reported: those that root or the node's user has created from `kubepods` down
+/// to the containers.
 #[btf_map(name = "pods_tracked")]
 pub static TRACKED: HashMap<u64, TrackedCgroup, { MAP_ENTRIES as usize }> = HashMap::new();
 
@@ -40,7 +41,8 @@ pub static TRACKED: HashMap<u64, TrackedCgroup, { MAP_ENTRIES as usize }> = Hash
 #[btf_map(name = "pods_processes")]
 pub static PROCESSES: HashMap<u32, ProcessEntry, { MAP_ENTRIES as usize }> = HashMap::new();
 
-/// The entries that the programs have added to `pods_processes` on each CPU, minus those that they have removed.
+/// The entries that the programs have added to `pods_processes` on each CPU, minus those that they have
+/// removed.
 #[btf_map(name = "pods_population")]
 pub static POPULATION: PerCpuArray<u64, 1> = PerCpuArray::new();
 
@@ -48,12 +50,13 @@ pub static POPULATION: PerCpuArray<u64, 1> = PerCpuArray::new();
 #[btf_map(name = "pods_ended")]
 pub static ENDED: Array<EndedProcess, { ENDED_SLOTS as usize }> = Array::new();
 
-/// The first processes of containers, by thread group ID. The server adds those that the container runtime names.
-/// `pods_exit` removes them. The value is always 1. 1,000 pods of four containers need 4,000 entries.
+/// The first processes of containers, by thread group ID. The server adds those that the container runtime
+/// names. `pods_exit` removes them. The value is always 1. 1,000 pods of four containers need 4,000 entries.
 #[btf_map(name = "pods_firsts")]
 pub static FIRSTS: HashMap<u32, u32, 8192> = HashMap::new();
 
-/// The pod of each cgroup. The server writes the entries, for other programs to read. `pods_rmdir` removes them.
+/// The pod of each cgroup. The server writes the entries, for other programs to read. `pods_rmdir` removes
+/// them.
 #[btf_map(name = "pods_cgroups")]
 pub static CGROUPS: HashMap<u64, CgroupEntry, 4096> = HashMap::new();
 
@@ -61,7 +64,7 @@ pub static CGROUPS: HashMap<u64, CgroupEntry, 4096> = HashMap::new();
 #[btf_map(name = "pods_cgroups16k")]
 pub static LARGE_CGROUPS: HashMap<u64, CgroupEntry, { MAP_ENTRIES as usize }> = HashMap::new();
 
-/// Space to build the event of a new cgroup, which is too large for the stack. Only `pods_mkdir` uses it, and the
-/// kernel runs that program under a lock.
+/// Space to build the event of a new cgroup, which is too large for the stack. Only `pods_mkdir` uses it, and
+/// the kernel runs that program under a lock.
 #[btf_map(name = "pods_scratch")]
 pub static SCRATCH: PerCpuArray<PathEvent, 1> = PerCpuArray::new();

@@ -22,8 +22,8 @@ static ROOT_HASH: Global<u32> = Global::new(0);
 #[unsafe(no_mangle)]
 static ROOT_NAME_START: Global<u32> = Global::new(0);
 
-/// Returns the part of a cgroup's path below the directory that the server has mounted. The inner option is `None` if the
-/// cgroup is outside of the node's cgroup root.
+/// Returns the part of a cgroup's path below the directory that the server has mounted. The inner option is
+/// `None` if the cgroup is outside of the node's cgroup root.
 #[inline(always)]
 pub fn on_node(cgroup: Cgroup, path: *const u8) -> Option<Option<*const u8>> {
     let Some(path) = below_mount(cgroup, path)? else { return Some(None) };
@@ -57,11 +57,12 @@ fn is_in_root(path: *const u8) -> Option<bool> {
     )
 }
 
-/// Reads `path` into an event. Returns the event and the length of the path without NUL, or `PATH_BYTES` if the path
-/// may be truncated.
+/// Reads `path` into an event. Returns the event and the length of the path without NUL, or `PATH_BYTES` if
+/// the path may be truncated.
 #[inline(always)]
 pub fn read(path: *const u8) -> Option<(&'static mut PathEvent, usize)> {
-    // SAFETY: the map exists as long as the program, and only one program on this CPU uses the value (see `SCRATCH`).
+    // SAFETY: the map exists as long as the program, and only one program on this CPU uses the value (see
+    // `SCRATCH`).
     let event = unsafe { &mut *SCRATCH.get_ptr_mut(0)? };
     // SAFETY: the destination has `PATH_BYTES` bytes. The helper checks the source.
     let read =
@@ -75,8 +76,8 @@ pub fn read(path: *const u8) -> Option<(&'static mut PathEvent, usize)> {
     Some((event, if read >= PATH_BYTES { PATH_BYTES } else { read - 1 }))
 }
 
-/// Does what [`Role::of_path`] does, and overwrites the event. Reads the rest of the path again, because the verifier
-/// would check a loop that continues in the same buffer once for each position.
+/// Does what [`Role::of_path`] does, and overwrites the event. Reads the rest of the path again, because the
+/// verifier would check a loop that continues in the same buffer once for each position.
 #[inline(always)]
 pub fn role(path: *const u8) -> Option<Option<Role>> {
     let path = path.wrapping_add(ROOT_NAME_START.load() as usize);

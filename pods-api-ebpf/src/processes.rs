@@ -21,8 +21,8 @@ static ENDED_SLOTS: Global<u32> = Global::new(0);
 /// The cgroup of a process that has an entry.
 #[inline(always)]
 pub fn cgroup_of(pid: u32) -> Option<u64> {
-    // SAFETY: the entry is copied immediately. If the process is moved to another cgroup at the same time, the copy has
-    // the old or the new ID, and both are correct.
+    // SAFETY: the entry is copied immediately. If the process is moved to another cgroup at the same time,
+    // the copy has the old or the new ID, and both are correct.
     unsafe { PROCESSES.get(pid) }.map(|entry| entry.cgroup_id)
 }
 
@@ -105,6 +105,7 @@ pub fn forget(pid: u32) {
 
 #[inline(always)]
 fn slot_of(pid: u32) -> Option<&'static mut EndedProcess> {
-    // SAFETY: the map exists as long as the program. Readers detect a concurrent write, and all bytes are valid.
+    // SAFETY: the map exists as long as the program. Readers detect a concurrent write, and all bytes are
+    // valid.
     ENDED.get_ptr_mut(pid.checked_rem(ENDED_SLOTS.load())?).map(|slot| unsafe { &mut *slot })
 }

@@ -1,7 +1,7 @@
 //! Measures the time to publish a change, and to read it, on nodes with 100 to 10,000 pods of 6 kB.
 //!
-//! Each benchmark measures only the step in its name, without preparation and cleanup. An argument selects the
-//! benchmarks whose names contain it.
+//! Each benchmark measures only the step in its name, without preparation and cleanup. An argument selects
+//! the benchmarks whose names contain it.
 
 #![allow(clippy::print_stdout, reason = "the results are the output")]
 
@@ -94,7 +94,8 @@ fn drain(watchers: &mut [Watcher]) -> u64 {
     messages
 }
 
-/// Like [`drain`], but reads one message from each watcher in turn, as when many clients connect at the same time.
+/// Like [`drain`], but reads one message from each watcher in turn, as when many clients connect at the same
+/// time.
 fn drain_side_by_side(watchers: &mut [Watcher]) -> u64 {
     let mut messages = 0;
     loop {

@@ -1,7 +1,7 @@
 //! Starts and stops the server. [`run`] shows the stages in their order.
 //!
-//! The main thread becomes the control thread. Its runtime drives the gRPC services other than Pods, the handover, and
-//! [`Server::supervise`]. The other threads belong to the modules.
+//! The main thread becomes the control thread. Its runtime drives the gRPC services other than Pods, the
+//! handover, and [`Server::supervise`]. The other threads belong to the modules.
 
 mod admin;
 mod api_server;

@@ -1,8 +1,8 @@
 //! The configuration of `pods-api serve`, from flags and environment variables.
 //!
-//! Every flag can also be set by the variable `PODS_API_<FLAG>`. [`ServeArgs::validate`] rejects flags that are invalid
-//! or contradict each other before the server touches the system, and names the fix. The result has the configuration
-//! types of the other modules.
+//! Every flag can also be set by the variable `PODS_API_<FLAG>`. [`ServeArgs::validate`] rejects flags that
+//! are invalid or contradict each other before the server touches the system, and names the fix. The result
+//! has the configuration types of the other modules.
 
 mod environment;
 mod error;
@@ -62,7 +62,8 @@ pub(crate) struct Config {
     pub node_name: Option<String>,
     /// The sources to use, if the node has them.
     pub sources: BTreeSet<SourceId>,
-    /// Whether the user named the API server as a source. The server then does not start without credentials for it.
+    /// Whether the user named the API server as a source. The server then does not start without credentials
+    /// for it.
     pub names_api_server: bool,
     /// The socket of the kubelet's own Pods API. `None` if this source is not used.
     pub upstream: Option<PathBuf>,
@@ -110,10 +111,11 @@ pub(crate) struct KubernetesTls {
     pub address: SocketAddr,
     /// The same for the other IP family, on a dual-stack node.
     pub other_family: Option<SocketAddr>,
-    /// The directory of the certificate authority that the user provides. `None` if the server creates its own.
+    /// The directory of the certificate authority that the user provides. `None` if the server creates its
+    /// own.
     pub authority: Option<PathBuf>,
-    /// The directory for the server's own certificate authority, for the server's token, and for the keys of the
-    /// cluster.
+    /// The directory for the server's own certificate authority, for the server's token, and for the keys of
+    /// the cluster.
     pub state_directory: PathBuf,
 }
 

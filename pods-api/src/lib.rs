@@ -1,7 +1,8 @@
-//! The library behind the program `pods-api`, which serves the pods of one Kubernetes node. `docs/architecture.md` shows
-//! how a change and a request go through it.
+//! The library behind the program `pods-api`, which serves the pods of one Kubernetes node.
+//! `docs/architecture.md` shows how a change and a request go through it.
 //!
-//! The program calls only [`run`]. Other items are `pub` if benchmarks, fuzz targets or integration tests use them, or if a release has them.
+//! The program calls only [`run`]. Other items are `pub` if benchmarks, fuzz targets or integration tests use
+//! them, or if a release has them.
 //!
 //! # Modules
 //!

@@ -1,7 +1,7 @@
 //! Parses the command line, runs the command, and returns an exit code.
 //!
-//! The codes are 0 for success, 1 for other failures, 64 for an invalid command line or configuration, and 70 for an
-//! internal failure.
+//! The codes are 0 for success, 1 for other failures, 64 for an invalid command line or configuration, and 70
+//! for an internal failure.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -49,7 +49,8 @@ enum Command {
     InstallSeccompProfile(cli::InstallSeccompProfile),
     #[command(flatten)]
     Client(Box<cli::Command>),
-    /// Copy the input, and add the pod and the container to each line that has a PID, a cgroup, an ID or a pod IP
+    /// Copy the input, and add the pod and the container to each line that has a PID, a cgroup, an ID or a
+    /// pod IP
     Annotate(cli::Annotate),
 }
 

@@ -18,7 +18,8 @@ pub(crate) fn cpu_time<T>(call: impl FnOnce() -> T) -> Duration {
     now() - start
 }
 
-/// Waits until `condition` returns true. Fails the test after [`TIMEOUT`], with a message that contains `what`.
+/// Waits until `condition` returns true. Fails the test after [`TIMEOUT`], with a message that contains
+/// `what`.
 #[track_caller]
 pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;

@@ -1,8 +1,9 @@
-//! Messages, clients and servers that are generated from the `.proto` files in this directory, and their descriptor
-//! set.
+//! Messages, clients and servers that are generated from the `.proto` files in this directory, and their
+//! descriptor set.
 //!
-//! Field masks, the conversion to JSON and server reflection use the descriptor set. It grows with Kubernetes. The
-//! structs keep the fields of Kubernetes 1.38, because a new field would break programs that construct them.
+//! Field masks, the conversion to JSON and server reflection use the descriptor set. It grows with
+//! Kubernetes. The structs keep the fields of Kubernetes 1.38, because a new field would break programs that
+//! construct them.
 //!
 //! The default feature `server` enables tonic's server. Every item of this crate is available without it.
 
@@ -31,8 +32,8 @@ pub mod documented {
     };
 }
 
-/// The fields that have a marker in the schema of a pod, as sorted pairs of a message and a field. Only the crates of
-/// this repository may use them.
+/// The fields that have a marker in the schema of a pod, as sorted pairs of a message and a field. Only the
+/// crates of this repository may use them.
 #[doc(hidden)]
 pub mod markers {
     /// Messages whose fields JSON writes into the parent object.

@@ -1,4 +1,5 @@
-//! Compiles every `.proto` file with protoc, too, and compares the descriptors with those that protox has built.
+//! Compiles every `.proto` file with protoc, too, and compares the descriptors with those that protox has
+//! built.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: runs the experiments of pods-bench, and checks the performance budgets.
 //!
-//! Results are stored in target/bench/ with a description of the machine. Compare only ratios within one run: absolute
-//! values depend on the machine.
+//! Results are stored in target/bench/ with a description of the machine. Compare only ratios within one run:
+//! absolute values depend on the machine.
 
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -18,8 +18,8 @@ use crate::shell::{exit_code, in_root, read_output, say, status, target};
 
 const DOCUMENT: &str = "docs/performance.md";
 
-/// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or needs
-/// several callers that the server can distinguish.
+/// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
+/// needs several callers that the server can distinguish.
 const EXPERIMENTS: [(&str, bool); 14] = [
     ("compare", false),
     ("density", false),
@@ -55,7 +55,8 @@ pub(crate) struct Arguments {
     against: Option<PathBuf>,
 }
 
-/// Runs the experiments and prints a report. Fails if an experiment fails, or if the report shows a regression.
+/// Runs the experiments and prints a report. Fails if an experiment fails, or if the report shows a
+/// regression.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let is_root = rustix::process::geteuid().is_root();
     let is_wanted = |name: &'static str| {

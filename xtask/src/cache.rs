@@ -9,8 +9,9 @@ use anyhow::{Context as _, Result};
 use crate::debian::Release;
 use crate::shell::{in_root, run};
 
-/// Creates the directory `kept` with the files that `fill` writes. `fill` receives a scratch directory and a directory
-/// for the files. The latter is renamed to `kept` when `fill` succeeds, so a failure leaves nothing behind.
+/// Creates the directory `kept` with the files that `fill` writes. `fill` receives a scratch directory and a
+/// directory for the files. The latter is renamed to `kept` when `fill` succeeds, so a failure leaves nothing
+/// behind.
 pub(crate) fn keep(kept: &Path, fill: impl FnOnce(&Path, &Path) -> Result<()>) -> Result<()> {
     let parent = kept.parent().context("the directory has no parent")?;
     fs::create_dir_all(parent).with_context(|| format!("creating {}", parent.display()))?;
@@ -31,7 +32,8 @@ pub(crate) fn is_recent(link: &Path) -> bool {
     link.is_dir() && age().is_some_and(|age| age < Duration::from_hours(7 * 24))
 }
 
-/// Like [`keep`], for the current version of a Debian package. Returns the directory `LINK-VERSION`, to which `link` leads.
+/// Like [`keep`], for the current version of a Debian package. Returns the directory `LINK-VERSION`, to which
+/// `link` leads.
 pub(crate) fn keep_newest(
     link: &Path,
     [suite, architecture, package]: [&str; 3],

@@ -67,8 +67,8 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     for module in GO_MODULES {
         stages.push(status(go().args(["vet", "./..."]).current_dir(root().join(module)))?);
     }
-    // Not in the library's own module, which has older dependencies. Its version of Go still applies, so vet reports
-    // each use of a newer standard library.
+    // Not in the library's own module, which has older dependencies. Its version of Go still applies, so vet
+    // reports each use of a newer standard library.
     let library = ["vet", "pods-api/clients/go/..."];
     stages.push(status(go().args(library).current_dir(root().join("examples/clients/go")))?);
     if !arguments.lints {
@@ -82,8 +82,8 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     Ok(failed.map_or(ExitCode::SUCCESS, |status| exit_code(*status)))
 }
 
-/// Checks that `run`, `test --quick` and `test` give each crate of the server the same features. Otherwise, cargo
-/// compiles the server once for each of them.
+/// Checks that `run`, `test --quick` and `test` give each crate of the server the same features. Otherwise,
+/// cargo compiles the server once for each of them.
 fn check_shared_build() -> Result<()> {
     let crates = |edges: &str, packages: &[String]| -> Result<BTreeSet<String>> {
         let mut tree = cargo();
@@ -126,8 +126,9 @@ fn clippy(arguments: &[&str]) -> Command {
     clippy
 }
 
-/// Checks that a package compiles for arm64, with the code that only fuzz targets use. A check links nothing, so it needs
-/// no C compiler for arm64: `true` replaces the tools that would compile the C code of dependencies.
+/// Checks that a package compiles for arm64, with the code that only fuzz targets use. A check links nothing,
+/// so it needs no C compiler for arm64: `true` replaces the tools that would compile the C code of
+/// dependencies.
 fn clippy_for_arm64(package: &str) -> Command {
     let mut clippy = clippy(&[package, "--target", ARM64_TARGET]);
     clippy.env("RUSTFLAGS", "--cfg fuzzing");

@@ -15,7 +15,8 @@ use crate::shell::{in_root, run};
 /// The Debian releases with containerd 1.7 and 2.x.
 pub(crate) const SUITES: [&str; 2] = ["trixie", CONTAINERD_SUITE];
 
-/// Returns the directory with the programs of a release's containerd. Downloads them if they are missing or outdated.
+/// Returns the directory with the programs of a release's containerd. Downloads them if they are missing or
+/// outdated.
 pub(crate) fn programs(suite: &str) -> Result<PathBuf> {
     cache::keep_newest(
         &containerd_directory(suite),

@@ -1,5 +1,5 @@
-//! Downloads and unpacks packages of other Debian releases than the installed one. Uses the mirror of this machine, but
-//! separate package lists, and installs nothing.
+//! Downloads and unpacks packages of other Debian releases than the installed one. Uses the mirror of this
+//! machine, but separate package lists, and installs nothing.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -20,7 +20,8 @@ pub(crate) struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
-    /// Downloads the package lists of `suite`, such as `trixie` or `bullseye-security`, into the empty `directory`.
+    /// Downloads the package lists of `suite`, such as `trixie` or `bullseye-security`, into the empty
+    /// `directory`.
     pub(crate) fn fetch(suite: &str, architecture: &'a str, directory: &'a Path) -> Result<Self> {
         for needed in ["lists/partial", "cache/archives/partial"] {
             fs::create_dir_all(directory.join(needed)).with_context(|| format!("making {needed}"))?;
@@ -91,8 +92,8 @@ impl<'a> Release<'a> {
     }
 }
 
-/// Creates a minimal system of Debian 12 in `root`, with apt and these packages. It reaches the network as this machine
-/// does, and trusts the same additional CAs.
+/// Creates a minimal system of Debian 12 in `root`, with apt and these packages. It reaches the network as
+/// this machine does, and trusts the same additional CAs.
 pub(crate) fn create_system(root: &Path, packages: &[&str]) -> Result<()> {
     const COPY: &str = r#"--setup-hook=for path in /etc/hosts /etc/pip.conf /usr/local/share/ca-certificates; do
         if [ -e $path ]; then cp -rL --parents $path "$1"; fi; done"#;

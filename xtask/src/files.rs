@@ -77,7 +77,8 @@ impl FileTree {
     }
 }
 
-/// Returns an archive of a directory that a Linux kernel unpacks as its first file system. Root owns the files in it.
+/// Returns an archive of a directory that a Linux kernel unpacks as its first file system. Root owns the
+/// files in it.
 pub(crate) fn archive(directory: &Path) -> Result<Vec<u8>> {
     let script = "find . -xdev | /bin/busybox cpio -o -H newc -R 0:0";
     let output = in_root("sh").args(["-c", script]).current_dir(directory).output().context("starting sh")?;

@@ -1,5 +1,5 @@
-//! `cargo xtask`: the commands for developers. Each first installs the tools that it needs and this machine lacks, then
-//! runs them (cargo, nextest, clippy, cargo-deny).
+//! `cargo xtask`: the commands for developers. Each first installs the tools that it needs and this machine
+//! lacks, then runs them (cargo, nextest, clippy, cargo-deny).
 
 #![forbid(unsafe_code)]
 // This is a command-line tool, whose output is for the user.
@@ -53,7 +53,8 @@ enum Command {
     Test(test::Arguments),
     /// Tests upgrades from the earlier releases, and rollbacks to them. Builds them first.
     Upgrade,
-    /// Checks on a real node with random faults that no client has a wrong pod, and that the server does not grow.
+    /// Checks on a real node with random faults that no client has a wrong pod, and that the server does not
+    /// grow.
     Soak(soak::Arguments),
     /// Checks formatting, lints and dependencies.
     Check(check::Arguments),

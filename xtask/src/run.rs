@@ -1,7 +1,8 @@
-//! `cargo xtask run`: serves the pods of a recorded node and of one manifest, and shows their changes on the terminal.
+//! `cargo xtask run`: serves the pods of a recorded node and of one manifest, and shows their changes on the
+//! terminal.
 //!
-//! The server is the ordinary one. It gets the recorded pods from an API server that this command plays. All files are in
-//! one temporary directory, which is removed when the command ends.
+//! The server is the ordinary one. It gets the recorded pods from an API server that this command plays. All
+//! files are in one temporary directory, which is removed when the command ends.
 
 mod record;
 mod recording;
@@ -56,7 +57,8 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if arguments.record {
         return record::record().map(|()| ExitCode::SUCCESS);
     }
-    // Register first, so that a signal during the build or the start does not leave processes or files behind.
+    // Register first, so that a signal during the build or the start does not leave processes or files
+    // behind.
     let mut signals =
         Signals::new([SIGINT, SIGTERM, SIGHUP, SIGCHLD]).context("registering signal handlers")?;
     let binary = match &arguments.binary {
@@ -112,8 +114,8 @@ fn wait_for_end(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Binds a free port of loopback, and does not listen. While the socket is open, the kernel gives the port only
-/// to a server that names it.
+/// Binds a free port of loopback, and does not listen. While the socket is open, the kernel gives the port
+/// only to a server that names it.
 fn reserve_port() -> Result<(OwnedFd, SocketAddr)> {
     let socket =
         rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
@@ -181,7 +183,8 @@ impl Demo {
         let mut server = in_root(&self.binary);
         server.arg("serve").arg("--socket").arg(self.socket()).arg("--manifests").arg(self.manifests());
         // Use no other source, even on a machine that belongs to a cluster.
-        // There are no containers to observe. Without a runtime, the server probes no pod IP of the recording.
+        // There are no containers to observe. Without a runtime, the server probes no pod IP of the
+        // recording.
         server.args(["--node-name", NODE_NAME, "--sources", "apiserver,manifest", "--ebpf", "off"]);
         // The pod IPs of the recording belong to no pod of this machine.
         server.args(["--outage-probes", "off"]);
@@ -253,8 +256,8 @@ impl Demo {
     }
 }
 
-/// A child process in its own process group, so that Ctrl-C reaches only this program, which then stops its children in
-/// order. Dropping it stops the child.
+/// A child process in its own process group, so that Ctrl-C reaches only this program, which then stops its
+/// children in order. Dropping it stops the child.
 struct ChildProcess(Child);
 
 impl ChildProcess {

@@ -20,7 +20,8 @@ use upstream::UpstreamPackage;
 /// The module and the directory of each package that the command updates. The first has the message Pod.
 const PACKAGES: [(&str, &str); 2] = [("k8s.io/api", "core/v1"), ("k8s.io/apimachinery", "pkg/apis/meta/v1")];
 
-/// Messages that JSON writes as one value. The server has code for each, and the command leaves them as they are.
+/// Messages that JSON writes as one value. The server has code for each, and the command leaves them as they
+/// are.
 const LEAVES: [&str; 4] = ["FieldsV1", "IntOrString", "Quantity", "Time"];
 
 /// The arguments of `cargo xtask schema`.

@@ -1,5 +1,5 @@
-//! `cargo xtask seccomp`: generates the seccomp profile of the kustomize overlay from that of the chart. Neither Helm nor
-//! kustomize reads a file outside of its directory. A test fails if the two differ.
+//! `cargo xtask seccomp`: generates the seccomp profile of the kustomize overlay from that of the chart.
+//! Neither Helm nor kustomize reads a file outside of its directory. A test fails if the two differ.
 
 use std::fs;
 

@@ -23,8 +23,9 @@ pub(crate) fn target() -> PathBuf {
 /// The cargo that runs xtask, in the root of the work tree.
 pub(crate) fn cargo() -> Command {
     let mut cargo = in_root(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // `cargo xtask` describes the package xtask in these variables, and the build script of ring depends on them. With
-    // them, ring and everything that uses it would be compiled again after each build without xtask.
+    // `cargo xtask` describes the package xtask in these variables, and the build script of ring depends on
+    // them. With them, ring and everything that uses it would be compiled again after each build without
+    // xtask.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
             cargo.env_remove(name);

@@ -1,7 +1,7 @@
 //! `cargo xtask test`: runs the tests of both [`tiers`], or of one.
 //!
-//! The stages run one after the other, so that no compiler slows down a node or a virtual machine. nextest runs
-//! last, so that its summary is at the end of the output.
+//! The stages run one after the other, so that no compiler slows down a node or a virtual machine. nextest
+//! runs last, so that its summary is at the end of the output.
 
 mod quick;
 mod skipped;
@@ -25,8 +25,8 @@ use crate::vm;
 /// How many more tests run at a time than there are cores. `.config/nextest.toml` gives the reason.
 const WAITING_TESTS: usize = 2;
 
-/// Selects all test programs. Cargo leaves out `system` unless a command names it, and ignores the names beside
-/// `--tests`.
+/// Selects all test programs. Cargo leaves out `system` unless a command names it, and ignores the names
+/// beside `--tests`.
 const ALL_TESTS: [&str; 3] = ["--lib", "--bins", "--test=*"];
 
 /// Versions between the oldest and the newest one, whose kubelets have other rules and fields than both.
@@ -117,8 +117,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     Ok(if last.success() && !all_passed { ExitCode::FAILURE } else { exit_code(last) })
 }
 
-/// Builds the tests, and fails if one that the blocking tier names is missing. Without this check, a renamed test
-/// would silently move to the slow tier. And if cargo left out the program `system`, a run would still pass.
+/// Builds the tests, and fails if one that the blocking tier names is missing. Without this check, a renamed
+/// test would silently move to the slow tier. And if cargo left out the program `system`, a run would still
+/// pass.
 fn check_named_tests() -> Result<()> {
     let mut list = cargo();
     list.args(["nextest", "list", "--workspace", "--message-format=oneline"]).args(ALL_TESTS);
@@ -183,7 +184,8 @@ pub(crate) fn run_generated_pods() -> Result<()> {
     Ok(())
 }
 
-/// A command that runs the tests in `pods-api/tests/system` whose names contain `filter`. A test that cannot run fails.
+/// A command that runs the tests in `pods-api/tests/system` whose names contain `filter`. A test that cannot
+/// run fails.
 pub(crate) fn system_tests(filter: &str) -> Command {
     let mut nextest = nextest();
     nextest.env("CI", "true").args(["--test", "system", filter]);
@@ -244,7 +246,8 @@ fn nextest() -> Command {
     nextest
 }
 
-/// `cargo nextest run`, with this many more tests at a time than there are cores, unless the user has set a number.
+/// `cargo nextest run`, with this many more tests at a time than there are cores, unless the user has set a
+/// number.
 fn nextest_run(waiting_tests: usize) -> Command {
     const THREADS: &str = "NEXTEST_TEST_THREADS";
     let mut nextest = cargo();

@@ -12,8 +12,8 @@ use crate::test::{IMAGE_VARIABLE, system_tests};
 
 const HELM_3: &str = "3.19.0";
 
-/// Runs the tests with each release, also after a failure. With the last one, also tests the chart with Helm 3. The pods run
-/// `image`, or else the build of the tests.
+/// Runs the tests with each release, also after a failure. With the last one, also tests the chart with
+/// Helm 3. The pods run `image`, or else the build of the tests.
 pub(crate) fn run(releases: &[&str], image: Option<&Path>) -> Result<()> {
     setup::ensure(Purpose::Test)?;
     let mut failed = Vec::new();

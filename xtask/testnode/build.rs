@@ -1,4 +1,5 @@
-//! Takes the version of Kubernetes from the module that builds it, because the version names the cached programs.
+//! Takes the version of Kubernetes from the module that builds it, because the version names the cached
+//! programs.
 
 // Cargo reads the instructions of a build script from stdout.
 #![allow(clippy::print_stdout)]

@@ -1,4 +1,5 @@
-//! Tests `cargo xtask run` like a user runs it. It shows the pods and their changes, and leaves nothing behind.
+//! Tests `cargo xtask run` like a user runs it. It shows the pods and their changes, and leaves nothing
+//! behind.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "test code that clippy takes for the product's")]
 
@@ -16,7 +17,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Returns the command `xtask run` with the server from the same build. Its temporary files are below `directory`.
+/// Returns the command `xtask run` with the server from the same build. Its temporary files are below
+/// `directory`.
 fn xtask_run(directory: &Path) -> Command {
     let xtask = Path::new(env!("CARGO_BIN_EXE_xtask"));
     let server = xtask.with_file_name("pods-api");

@@ -10,11 +10,11 @@ const FIRST_DYNAMIC_INDEX: usize = 62;
 /// More than all fields of this client take in the dynamic table, so none of them is evicted.
 pub(super) const NEEDED_TABLE_BYTES: u32 = 512;
 
-/// Encodes the fields of requests. Like other clients, it adds each field to the server's dynamic table, so that later
-/// requests take one byte for each field.
+/// Encodes the fields of requests. Like other clients, it adds each field to the server's dynamic table, so
+/// that later requests take one byte for each field.
 ///
-/// The encoder of pods-api does not use the dynamic table. With it, requests would cost the servers more than those of
-/// other clients do.
+/// The encoder of pods-api does not use the dynamic table. With it, requests would cost the servers more than
+/// those of other clients do.
 #[derive(Default)]
 pub(super) struct RequestEncoder {
     /// The values in the dynamic table, oldest first. Each of them belongs to one name.

@@ -1,9 +1,9 @@
 //! A gRPC client over HTTP/2 without I/O: it takes received bytes, and returns events and bytes to send.
 //!
-//! One thread drives thousands of streams with it. A generated client would cost more than most of the servers that it
-//! measures. This client respects the flow-control windows, checks that the server does too, decodes every field section,
-//! and reports the gRPC status of each call (RFC 9113, RFC 7541). It does not support padding and CONTINUATION frames,
-//! which the servers do not send.
+//! One thread drives thousands of streams with it. A generated client would cost more than most of the
+//! servers that it measures. This client respects the flow-control windows, checks that the server does too,
+//! decodes every field section, and reports the gRPC status of each call (RFC 9113, RFC 7541). It does not
+//! support padding and CONTINUATION frames, which the servers do not send.
 
 mod connection;
 mod fields;
@@ -84,7 +84,8 @@ impl EncodedCall {
         Self { method: PodsMethod::Watch, ..Self::list() }
     }
 
-    /// A watch whose events have revisions. It continues after `revision`, or begins with all pods if that is 0.
+    /// A watch whose events have revisions. It continues after `revision`, or begins with all pods if that
+    /// is 0.
     pub(crate) fn resumed_watch(revision: u64) -> Self {
         Self { resume: Some(revision), ..Self::watch() }
     }

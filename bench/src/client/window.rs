@@ -15,8 +15,8 @@ impl ReceiveWindow {
         Self { size, left: size }
     }
 
-    /// Subtracts received bytes. Once more than half of the window is used, restores it and returns the increment to
-    /// announce.
+    /// Subtracts received bytes. Once more than half of the window is used, restores it and returns the
+    /// increment to announce.
     pub(super) fn take(&mut self, bytes: usize) -> anyhow::Result<Option<u32>> {
         let bytes = u32::try_from(bytes)?;
         self.left = self.left.checked_sub(bytes).context("the server exceeds a flow-control window")?;

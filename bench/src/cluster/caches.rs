@@ -1,5 +1,6 @@
-//! Measures what a cache of the node's pods costs an agent in Go: that of the client library at pods-api, and an
-//! informer of client-go at the API server. Each measurement is a new process of the program in `bench/caches`.
+//! Measures what a cache of the node's pods costs an agent in Go: that of the client library at pods-api, and
+//! an informer of client-go at the API server. Each measurement is a new process of the program in
+//! `bench/caches`.
 
 use std::path::Path;
 
@@ -31,7 +32,8 @@ pub(super) fn caches(
     let paths = std::fs::read_to_string(sources.join("../examples/masks/log-shipper.txt"))?;
     let mask = &paths.trim_end().replace('\n', ",");
 
-    // Rejected pods have no containers and addresses, so the library would have little to decode and to index.
+    // Rejected pods have no containers and addresses, so the library would have little to decode and to
+    // index.
     setup.step("giving each pod the status of one that runs")?;
     for component in [Component::PodsApi, Component::ControllerManager, Component::Kubelet] {
         node.stop_component(component);

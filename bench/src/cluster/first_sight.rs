@@ -1,8 +1,8 @@
 //! Measures how soon an agent can find the pod of a container that has just started, and of its first packet.
 //!
-//! Pods start one after the other. The first statement of each container writes its PID into a FIFO, and the second opens
-//! a TCP connection to this process. At each of the two, the bench calls `Lookup`. The kubelet has no lookups, so its time
-//! ends when its watch has the container ID, or the pod IP.
+//! Pods start one after the other. The first statement of each container writes its PID into a FIFO, and the
+//! second opens a TCP connection to this process. At each of the two, the bench calls `Lookup`. The kubelet
+//! has no lookups, so its time ends when its watch has the container ID, or the pod IP.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -85,7 +85,8 @@ pub(super) fn first_sight(
     Ok([figures, traced])
 }
 
-/// Waits until `event` is readable, and looks up its key. Returns when that began, and when the server had the pod.
+/// Waits until `event` is readable, and looks up its key. Returns when that began, and when the server had
+/// the pod.
 fn time_lookup(
     server: &Target,
     name: &str,

@@ -1,8 +1,9 @@
 //! Measures what informers cost pods-api, and what they cost the API server of the same Kubernetes node.
 //!
-//! [`SingleCalls`] and [`caches()`] use client-go. The many informers of this file are simulated, and get JSON that
-//! pods-api has cached. They reach the API server through `kubectl proxy`. This favours the API server: the CPU time of
-//! the proxy is not counted, and the proxy shares a few TLS connections among all informers.
+//! [`SingleCalls`] and [`caches()`] use client-go. The many informers of this file are simulated, and get
+//! JSON that pods-api has cached. They reach the API server through `kubectl proxy`. This favours the API
+//! server: the CPU time of the proxy is not counted, and the proxy shares a few TLS connections among all
+//! informers.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -137,8 +138,8 @@ impl ApiEndpoint {
         Ok(InformerCosts { first_sync, alone, together, resident: [before, resident()?] })
     }
 
-    /// Sets the label `bench` of pods to `value`, and waits until each informer has every change. Informers recognise
-    /// the changes by the value, so no pod may have had it before.
+    /// Sets the label `bench` of pods to `value`, and waits until each informer has every change. Informers
+    /// recognise the changes by the value, so no pod may have had it before.
     fn change(
         &self,
         node: &TestNode,
@@ -162,7 +163,8 @@ impl ApiEndpoint {
 }
 
 impl InformerCosts {
-    /// Adds the row of a server. Returns the columns to compare between the servers, with their values in microseconds.
+    /// Adds the row of a server. Returns the columns to compare between the servers, with their values in
+    /// microseconds.
     fn add_to(
         &self,
         figures: &mut Figures,

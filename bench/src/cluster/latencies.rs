@@ -1,7 +1,7 @@
 //! The latency of pods-api and of the kubelet with grpc-go: of single calls, and from an exit to its event.
 //!
-//! The kubelet and containerd are in a cgroup beside `kubepods`, as on a node with systemd. The client and the control plane are
-//! in a third one, with so much weight that they never wait.
+//! The kubelet and containerd are in a cgroup beside `kubepods`, as on a node with systemd. The client and
+//! the control plane are in a third one, with so much weight that they never wait.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +27,8 @@ pub(super) struct Latencies {
 }
 
 impl Latencies {
-    /// Starts the client. Each measurement makes `samples` calls of each kind, and kills one container for every 15 of them.
+    /// Starts the client. Each measurement makes `samples` calls of each kind, and kills one container for
+    /// every 15 of them.
     pub(super) fn start(
         node: &TestNode,
         socket: &str,

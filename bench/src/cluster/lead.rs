@@ -1,8 +1,8 @@
-//! Measures how much earlier pods-api reports each kind of change than the kubelet's own stream. A second server,
-//! which does not use that stream, is compared with an informer of client-go at the API server.
+//! Measures how much earlier pods-api reports each kind of change than the kubelet's own stream. A second
+//! server, which does not use that stream, is compared with an informer of client-go at the API server.
 //!
-//! Pods with real containers start, become ready and exit, each at different times. One watch at each server records
-//! when the server shows each change.
+//! Pods with real containers start, become ready and exit, each at different times. One watch at each server
+//! records when the server shows each change.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -27,7 +27,8 @@ const PREFIX: &str = "lead-";
 const SEED: u64 = 1;
 /// The time limit for the measurement. The node starts the pods one after the other.
 const TIMEOUT: Duration = Duration::from_secs(180);
-/// The fewest changes of each kind to compare. A busy kubelet misses some, and they come again after a restart.
+/// The fewest changes of each kind to compare. A busy kubelet misses some, and they come again after a
+/// restart.
 const MIN_CHANGES: usize = 2;
 const POLL: Duration = Duration::from_millis(100);
 
@@ -82,8 +83,8 @@ impl FirstObservations {
     }
 }
 
-/// The number of pods for which both servers have shown the same change. Their containers restart, so one pod can show
-/// it several times.
+/// The number of pods for which both servers have shown the same change. Their containers restart, so one pod
+/// can show it several times.
 fn count_pods([ours, kubelet, _]: &[FirstObservations; 3], change: Change) -> usize {
     let shared = ours.0.keys().filter(|key| key.0 == change && kubelet.0.contains_key(key));
     shared.map(|(_, (uid, _))| uid).collect::<HashSet<_>>().len()

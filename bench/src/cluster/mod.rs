@@ -1,5 +1,6 @@
-//! pods-api on a real Kubernetes node with many pods: its start, also in an outage, its cost at rest and with clients
-//! that watch, the same loads on it and on the kubelet, and how much earlier than the kubelet it shows changes.
+//! pods-api on a real Kubernetes node with many pods: its start, also in an outage, its cost at rest and with
+//! clients that watch, the same loads on it and on the kubelet, and how much earlier than the kubelet it
+//! shows changes.
 //!
 //! The node is a [`TestNode`]. Nothing else on it changes pods, so a server at rest has nothing to report.
 

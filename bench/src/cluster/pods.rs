@@ -1,7 +1,7 @@
 //! The pods of the Kubernetes node.
 //!
-//! Rejected pods run no containers. They are bound to the node and request more CPU than it has. So their phase becomes
-//! `Failed`, and the kubelet lists them until they are deleted.
+//! Rejected pods run no containers. They are bound to the node and request more CPU than it has. So their
+//! phase becomes `Failed`, and the kubelet lists them until they are deleted.
 
 use std::fs;
 use std::ops::Range;
@@ -54,8 +54,8 @@ pub(super) fn create_rejected(node: &TestNode, plan: PodPlan, setup: &Experiment
     create(node, &rejected_pods(plan), "Failed", plan.pods, setup)
 }
 
-/// Starts the pods with these numbers, after those with the lower ones. Hundreds at once would exceed the time limits
-/// of the container runtime.
+/// Starts the pods with these numbers, after those with the lower ones. Hundreds at once would exceed the
+/// time limits of the container runtime.
 pub(super) fn create_running(
     node: &TestNode,
     numbers: Range<usize>,

@@ -1,4 +1,5 @@
-//! The [`Latencies`] of pods-api in its pod and of the kubelet, at rest and while other pods use all CPUs. The conditions take turns.
+//! The [`Latencies`] of pods-api in its pod and of the kubelet, at rest and while other pods use all CPUs.
+//! The conditions take turns.
 
 use std::fs;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Measures calls as agents make them: with the defaults of grpc-go or client-go, one at a time, while pods change.
+//! Measures calls as agents make them: with the defaults of grpc-go or client-go, one at a time, while pods
+//! change.
 //!
-//! Each round starts pods-api with epoll, which the DaemonSet gets under the default seccomp profile. Before each pair
-//! of calls some pods change, and before each call the servers are idle.
+//! Each round starts pods-api with epoll, which the DaemonSet gets under the default seccomp profile. Before
+//! each pair of calls some pods change, and before each call the servers are idle.
 
 use std::time::Duration;
 
@@ -81,7 +82,8 @@ impl<'a> SingleCalls<'a> {
         Ok(self.figures)
     }
 
-    /// Compares the Kubernetes API with the API server. Also measures the heap of the last server after it was `idle`.
+    /// Compares the Kubernetes API with the API server. Also measures the heap of the last server after it
+    /// was `idle`.
     pub(super) fn of_kubernetes_api(mut self, rounds: u16, idle: Duration) -> anyhow::Result<[Figures; 2]> {
         let kubeconfig = format!("{}/kubeconfig", server::state_directory(SERVER));
         let socket = server::kubernetes_socket(SERVER);
@@ -144,10 +146,12 @@ impl<'a> SingleCalls<'a> {
         Ok(server)
     }
 
-    /// Calls both servers in turn. Adds a row for the first call, which finds empty caches, and one for the median of the others.
+    /// Calls both servers in turn. Adds a row for the first call, which finds empty caches, and one for the
+    /// median of the others.
     fn compare(&mut self, row: &str, call: &str, servers: &[CalledServer<'_>; 2]) -> anyhow::Result<()> {
         let [ours, theirs] = self.call(row, call, servers, self.client.pods)?.map(|calls| calls.0);
-        // One call of a busy server is mostly noise. The kubelet has no cache, so its first call counts like any other.
+        // One call of a busy server is mostly noise. The kubelet has no cache, so its first call counts like
+        // any other.
         let theirs = Spread::of(&theirs[usize::from(servers[1].name != KUBELET)..])
             .context("there was no call")?
             .median;
@@ -156,8 +160,8 @@ impl<'a> SingleCalls<'a> {
         Ok(())
     }
 
-    /// Calls `GetPod` in series, because one call costs less than the other work of the kubelet varies. Subtracts what a
-    /// server uses during the series at the other one.
+    /// Calls `GetPod` in series, because one call costs less than the other work of the kubelet varies.
+    /// Subtracts what a server uses during the series at the other one.
     fn compare_get_pod(&mut self, servers: &[CalledServer<'_>; 2]) -> anyhow::Result<()> {
         const ROW: &str = "GetPod";
         self.setup.step("single calls: GetPod")?;
@@ -188,7 +192,8 @@ impl<'a> SingleCalls<'a> {
         Ok(())
     }
 
-    /// Gets one pod on a new TLS connection each time. As an agent does, the client shows a token to both servers.
+    /// Gets one pod on a new TLS connection each time. As an agent does, the client shows a token to both
+    /// servers.
     fn compare_gets(&mut self, [ours, theirs]: &[CalledServer<'_>; 2], token: &str) -> anyhow::Result<()> {
         const ROW: &str = "get on a new connection";
         let name = self.names[0].trim_start_matches("pod/").to_owned();
@@ -206,8 +211,8 @@ impl<'a> SingleCalls<'a> {
         Ok(())
     }
 
-    /// Returns for each server its own CPU times, and those of the client. Subtracts what the server usually does otherwise in
-    /// the time of a call.
+    /// Returns for each server its own CPU times, and those of the client. Subtracts what the server usually
+    /// does otherwise in the time of a call.
     fn call(
         &mut self,
         row: &str,

@@ -1,5 +1,5 @@
-//! Measures a tracer with the Go library: when its cache has a new container, beside an informer at the API server, and
-//! what it pays for an event, beside a read of `/proc/PID/cgroup`.
+//! Measures a tracer with the Go library: when its cache has a new container, beside an informer at the API
+//! server, and what it pays for an event, beside a read of `/proc/PID/cgroup`.
 
 use std::collections::HashMap;
 use std::time::{Instant, UNIX_EPOCH};

@@ -44,7 +44,8 @@ impl<O: clap::Args> ExperimentCommand<O> {
             self.releases.last().map(PathBuf::as_path),
             self.quick,
         )?;
-        // Call this before the experiment pins this thread to one CPU, which would then be the only one it sees.
+        // Call this before the experiment pins this thread to one CPU, which would then be the only one it
+        // sees.
         let machine = Machine::this()?;
         let clock = ConditionsClock::start(self.ours.as_deref(), self.commit.clone())?;
         let results = experiment(&self.options, &setup);

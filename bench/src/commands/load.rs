@@ -44,8 +44,8 @@ pub(super) struct RequestOptions {
     /// Concurrent requests on each connection.
     #[arg(long, default_value_t = 1)]
     concurrency: usize,
-    /// Requests per second, whatever the server does (open loop). Without it, each response starts the next request
-    /// (closed loop).
+    /// Requests per second, whatever the server does (open loop). Without it, each response starts the next
+    /// request (closed loop).
     #[arg(long)]
     rate: Option<f64>,
     /// Seconds to measure.

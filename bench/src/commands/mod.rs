@@ -78,7 +78,8 @@ enum DevelopmentCommand {
     Neighbour(ExperimentCommand<()>),
     /// Measure the cost of resuming all watches after their connections were lost.
     Resume(ExperimentCommand<()>),
-    /// Check that clients keep the right pods while a node has faults, and that pods-api does not grow. Needs root.
+    /// Check that clients keep the right pods while a node has faults, and that pods-api does not grow. Needs
+    /// root.
     Soak(SoakOptions),
     /// Show stored results, and compare them with budgets and with older results.
     Report(report::ReportOptions),

@@ -1,7 +1,7 @@
 //! `pods-bench node`: compares pods-api with the kubelet on the user's node. It only reads.
 //!
-//! A running kubelet does much more than to answer calls. So each call is followed by an equally long time without one, and
-//! the cost of a call is the difference of their medians.
+//! A running kubelet does much more than to answer calls. So each call is followed by an equally long time
+//! without one, and the cost of a call is the difference of their medians.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,8 @@ pub(super) struct NodeOptions {
 struct Series {
     target: Target,
     caller: SingleCaller,
-    /// For each answered call, in microseconds: its latency, the server's CPU time during it, and that in the time after it.
+    /// For each answered call, in microseconds: its latency, the server's CPU time during it, and that in the
+    /// time after it.
     samples: Vec<[f64; 3]>,
 }
 
@@ -187,7 +188,8 @@ impl Series {
         let [mut latency, mut busy, mut idle] =
             [0, 1, 2].map(|index| self.samples.iter().map(|it| it[index]).collect::<Vec<_>>());
         let median = |values: &[f64]| Some(Spread::of(values)?.median);
-        // The difference counts if three quarters of the calls cost more than three quarters of the times without one.
+        // The difference counts if three quarters of the calls cost more than three quarters of the times
+        // without one.
         busy.sort_by(f64::total_cmp);
         idle.sort_by(|a, b| b.total_cmp(a));
         let is_clear = busy.get(busy.len() / 4) > idle.get(idle.len() / 4);

@@ -23,7 +23,8 @@ pub(super) struct ReportOptions {
     /// Show only these experiments. The page and the document still have all.
     #[arg(long, value_name = "EXPERIMENT")]
     only: Vec<String>,
-    /// File with budgets. The exit code is 1 if a ceiling is missed, or a budget that has none, or if a measurement has failed.
+    /// File with budgets. The exit code is 1 if a ceiling is missed, or a budget that has none, or if a
+    /// measurement has failed.
     #[arg(long, value_name = "FILE")]
     budgets: Option<PathBuf>,
     /// Markdown document whose tables to replace with those of the results, which must be of one build.

@@ -1,7 +1,8 @@
-//! Compares servers in interleaved rounds: A B C, A B C. So a change in the speed of the machine affects all of them.
+//! Compares servers in interleaved rounds: A B C, A B C. So a change in the speed of the machine affects all
+//! of them.
 //!
-//! Servers use one CPU, and the client another one. All servers read the same manifests with the same code. The thread
-//! that does this is not part of their cost.
+//! Servers use one CPU, and the client another one. All servers read the same manifests with the same code.
+//! The thread that does this is not part of their cost.
 
 mod workload;
 
@@ -21,8 +22,8 @@ use workload::{Scale, UNDER_QUOTA, Workload};
 /// The servers that `--quick` compares: those in bench/budgets.toml.
 const BUDGETED: [&str; 5] = [PODS_API, ON_EPOLL, ON_POLLED_RING, "floor", "tonic"];
 const ON_EPOLL: &str = "pods-api-epoll";
-/// The number of pods while events are measured. The cost of an event does not depend on it, and with few pods the
-/// initial sync of a thousand watches is short.
+/// The number of pods while events are measured. The cost of an event does not depend on it, and with few
+/// pods the initial sync of a thousand watches is short.
 const FAN_OUT_PODS: usize = 50;
 
 /// Options of `compare`.
@@ -40,7 +41,8 @@ pub(crate) struct CompareOptions {
     /// Measure only workloads whose name contains this. Can be repeated.
     #[arg(long)]
     only: Vec<String>,
-    /// Limit each server to this number of CPUs with a quota of the kernel. Measures the workloads that this affects.
+    /// Limit each server to this number of CPUs with a quota of the kernel. Measures the workloads that this
+    /// affects.
     #[arg(long, value_name = "CPUS")]
     cpu_quota: Option<f64>,
     /// Make only a few calls of each kind, to check that everything works.
@@ -177,8 +179,9 @@ fn compare_with_epoll(workloads: &[WorkloadResult], server: &str, transport: &st
     (!figures.cells.is_empty()).then_some(figures)
 }
 
-/// Adds the memory of the process, and the peak of its cgroup. That has the socket buffers, but not the pages of files
-/// that another cgroup has read first, so it can be lower. Only rows with the same number of pods have had the same loads.
+/// Adds the memory of the process, and the peak of its cgroup. That has the socket buffers, but not the pages
+/// of files that another cgroup has read first, so it can be lower. Only rows with the same number of pods
+/// have had the same loads.
 fn add_memory(memory: &mut Figures, server: &RunningServer, pods: usize) -> anyhow::Result<()> {
     let row = format!("{}, {pods} pods", server.name);
     let used = server.memory()?;

@@ -104,8 +104,8 @@ const FANOUT_1000X1: Workload =
 
 /// Changes per second with many watches. Each server delivers a change before the next one is made.
 const CHANGE_RATE: f64 = 20.0;
-/// Up to this number of watches, reading the changes is a large part of the measured cost. More changes, at a higher
-/// rate, make the difference more precise.
+/// Up to this number of watches, reading the changes is a large part of the measured cost. More changes, at a
+/// higher rate, make the difference more precise.
 const FEW_WATCHES: usize = 100;
 
 /// Changes per second without watches. Each server reads a change before the next one is made.
@@ -140,8 +140,8 @@ impl Workload {
         !needs_http2 || server.target.protocol == ServerProtocol::Http2
     }
 
-    /// Raises a fixed rate until `tonic` needs a fifth more than its quota of `cpus`. A call costs less at a higher rate, so this
-    /// measures several times.
+    /// Raises a fixed rate until `tonic` needs a fifth more than its quota of `cpus`. A call costs less at a
+    /// higher rate, so this measures several times.
     pub(super) fn exceed(
         &mut self,
         cpus: f64,
@@ -211,8 +211,8 @@ fn fan_out(server: &mut RunningServer, plan: FanoutPlan) -> anyhow::Result<Sampl
     Ok(without_reading(load::fan_out(target, changer, plan)?, plan.changes, reading))
 }
 
-/// Subtracts the CPU time that the server takes to store the changes, `micros` for each. This is not part of their
-/// delivery.
+/// Subtracts the CPU time that the server takes to store the changes, `micros` for each. This is not part of
+/// their delivery.
 fn without_reading(mut sample: Sample, changes: u64, micros: f64) -> Sample {
     sample.cpu_micros -= micros * changes as f64 / sample.operations as f64;
     sample

@@ -20,11 +20,12 @@ const PODS: usize = 10;
 const FOREVER: &[&str] = &["/bin/sh", "-c", "while :; do sleep 1000; done"];
 /// How long to wait until the watch reports a start or an end.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest pause before a kill. Pauses are random, so that kills do not follow the interval of the server's lists.
+/// The longest pause before a kill. Pauses are random, so that kills do not follow the interval of the
+/// server's lists.
 const MAX_PAUSE_MILLIS: f64 = 200.0;
 
-/// A containerd with pods, and a server that follows them. Rust drops the fields in this order: the watch ends before
-/// its server, and the server before containerd.
+/// A containerd with pods, and a server that follows them. Rust drops the fields in this order: the watch
+/// ends before its server, and the server before containerd.
 pub(super) struct ContainerKiller {
     watch: EventWatch<Report>,
     server: RunningServer,
@@ -77,8 +78,8 @@ impl ContainerKiller {
         &self.server.target
     }
 
-    /// Starts a container in each pod, and kills the containers one after the other. Starts at most `max` containers.
-    /// Returns how many it has killed.
+    /// Starts a container in each pod, and kills the containers one after the other. Starts at most `max`
+    /// containers. Returns how many it has killed.
     pub(super) fn round(
         &mut self,
         max: usize,

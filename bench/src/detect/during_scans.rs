@@ -20,7 +20,8 @@ const KILLS: u32 = 10;
 const SETTLE: Duration = Duration::from_secs(12);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Each kill comes at a later point of its scan. The time of a scan is the CPU time of the thread that runs it.
+/// Each kill comes at a later point of its scan. The time of a scan is the CPU time of the thread that runs
+/// it.
 pub(super) fn measure(setup: &ExperimentSetup) -> anyhow::Result<Figures> {
     setup.step("exits during scans: creating the cgroups")?;
     let cgroups = PodCgroups::new()?;

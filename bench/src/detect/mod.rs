@@ -1,9 +1,9 @@
 //! How soon a watch reports the end of a container, and whether it reports ends that did not happen.
 //!
-//! A real containerd runs the containers. The bench kills one at a time, at random moments. It times each event from
-//! the kill, and from the end of the process, which its pidfd reports. The budgets use the second time, because the
-//! server has no part in how long a process takes to end. With eBPF it is often negative: the kernel reports an exit
-//! before it has cleaned up after the process.
+//! A real containerd runs the containers. The bench kills one at a time, at random moments. It times each
+//! event from the kill, and from the end of the process, which its pidfd reports. The budgets use the second
+//! time, because the server has no part in how long a process takes to end. With eBPF it is often negative:
+//! the kernel reports an exit before it has cleaned up after the process.
 
 mod container_killer;
 mod during_scans;
@@ -51,12 +51,13 @@ const DETECTIONS: [Detection; 5] = [
         kills: 30,
     },
 ];
-/// The median of a way may be at most this multiple of that of another. The figure is the excess over this limit,
-/// because a ratio of times that can be negative says nothing.
+/// The median of a way may be at most this multiple of that of another. The figure is the excess over this
+/// limit, because a ratio of times that can be negative says nothing.
 const LIMITS: [(&str, f64, &str); 3] =
     [("eBPF", 0.5, "events"), ("eBPF", 0.05, "inotify"), ("default", 1.1, "eBPF")];
 
-/// Measures each way. If one cannot start on this machine, a note says why. A later error fails the experiment.
+/// Measures each way. If one cannot start on this machine, a note says why. A later error fails the
+/// experiment.
 pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let program = setup.pods_api()?;
     let title = "From the end of a container to the event at a watch";

@@ -81,7 +81,8 @@ impl Reports {
         self.containers.get(container).is_some_and(|history| history.end_reported.is_some())
     }
 
-    /// Returns the number of killed containers whose end was not reported, and the latency of the others from the kill.
+    /// Returns the number of killed containers whose end was not reported, and the latency of the others from
+    /// the kill.
     pub(super) fn outcome(&self) -> (usize, LatencySummary) {
         let mut missing = 0;
         let mut latency = Latency::new();
@@ -95,8 +96,8 @@ impl Reports {
         (missing, latency.summary())
     }
 
-    /// Returns a percentile of the time from the end of the process to the report, which is negative if the report came
-    /// first. `None` without reports.
+    /// Returns a percentile of the time from the end of the process to the report, which is negative if the
+    /// report came first. `None` without reports.
     pub(super) fn micros_after_end(&self, percentile: usize) -> Option<f64> {
         let delays = self.containers.values().filter_map(|history| {
             let killed = history.killed?;

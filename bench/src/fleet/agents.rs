@@ -1,6 +1,7 @@
 //! Simulated agents: the watches that three common agents open with the defaults of their charts.
 //!
-//! They begin to watch at the current resource version, and decode nothing. Each watch has a connection of its own.
+//! They begin to watch at the current resource version, and decode nothing. Each watch has a connection of
+//! its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,7 @@
 //! Changes pods in etcd, as another API server of the cluster would.
 //!
-//! A write costs the API server that makes it ten times more than the watches that get it, and that cost varies by more
-//! than theirs. So the measured API server only sends the changes.
+//! A write costs the API server that makes it ten times more than the watches that get it, and that cost
+//! varies by more than theirs. So the measured API server only sends the changes.
 
 use anyhow::Context as _;
 use base64::Engine as _;

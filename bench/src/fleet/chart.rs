@@ -1,4 +1,5 @@
-//! The experiment `chart`: measures the containers of the Helm chart with its defaults, at rest and on a saturated node.
+//! The experiment `chart`: measures the containers of the Helm chart with its defaults, at rest and on a
+//! saturated node.
 
 use std::fs::{self, File};
 use std::os::fd::AsFd as _;
@@ -88,7 +89,8 @@ fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gets the agent's pod from pods-api and from the API server in turn. Returns the p90 of each in microseconds.
+/// Gets the agent's pod from pods-api and from the API server in turn. Returns the p90 of each in
+/// microseconds.
 async fn gets(node: &TestNode, setup: &ExperimentSetup, duration: Duration) -> anyhow::Result<[f64; 2]> {
     let token = node.kubectl(&[
         "create",

@@ -1,7 +1,7 @@
 //! A real API server with simulated nodes: Node objects with running pods, but without kubelets.
 //!
-//! The controllers, the scheduler and the kubelet of the [`TestNode`] are stopped. They would evict these pods, and
-//! their requests would add to the load.
+//! The controllers, the scheduler and the kubelet of the [`TestNode`] are stopped. They would evict these
+//! pods, and their requests would add to the load.
 
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
@@ -52,8 +52,8 @@ pub(super) struct PodTokens {
 }
 
 impl ControlPlane {
-    /// Starts the API server, and creates nodes with this number of pods each. The calling thread and its later child
-    /// processes stay in the network namespace of the API server.
+    /// Starts the API server, and creates nodes with this number of pods each. The calling thread and its
+    /// later child processes stay in the network namespace of the API server.
     pub(super) async fn start(nodes: u16, pods: u16, setup: &ExperimentSetup) -> anyhow::Result<Self> {
         setup.step("starting the API server")?;
         let mut test_node = TestNode::start()?;
@@ -98,8 +98,8 @@ impl ControlPlane {
         self.endpoint.connect(ClientKind::Json, &self.administrator_token).await
     }
 
-    /// Makes the API server collect its garbage. A collection costs more than the watches of several seconds, so each
-    /// measurement must begin equally far from the next one.
+    /// Makes the API server collect its garbage. A collection costs more than the watches of several seconds,
+    /// so each measurement must begin equally far from the next one.
     pub(super) async fn collect_garbage(&self) -> anyhow::Result<()> {
         self.administrator().await?.get("/debug/pprof/heap?gc=1").await?;
         Ok(())

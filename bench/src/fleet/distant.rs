@@ -31,7 +31,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 const READ_BYTES: usize = 64 << 10;
 const MAX_READS: usize = 1024;
 
-/// Creates the objects of the list, and starts a relay that delays all bytes. Returns the API server behind that relay.
+/// Creates the objects of the list, and starts a relay that delays all bytes. Returns the API server behind
+/// that relay.
 pub(super) async fn prepare(control_plane: &ControlPlane, list_bytes: usize) -> anyhow::Result<TlsEndpoint> {
     let mut api = control_plane.administrator().await?;
     for number in 0..list_bytes / OBJECT_BYTES {
@@ -41,13 +42,15 @@ pub(super) async fn prepare(control_plane: &ControlPlane, list_bytes: usize) -> 
     }
     let listener = TcpListener::bind(SocketAddr::new(API_SERVER.ip(), 0)).await?;
     let endpoint = control_plane.endpoint.at(listener.local_addr()?);
-    // The relay has a thread of its own, because this one blocks while a server starts. It ends with the process.
+    // The relay has a thread of its own, because this one blocks while a server starts. It ends with the
+    // process.
     let listener = listener.into_std()?;
     std::thread::spawn(|| super::block_on(async { relay(TcpListener::from_std(listener)?).await }));
     Ok(endpoint)
 }
 
-/// Returns the time for a plain list and for a streaming one, in microseconds. The connection is open already.
+/// Returns the time for a plain list and for a streaming one, in microseconds. The connection is open
+/// already.
 pub(super) async fn lists(server: &TlsEndpoint, token: &str, list_bytes: usize) -> anyhow::Result<[f64; 2]> {
     let watches = (0..OPEN_WATCHES).map(async |_| {
         let mut connection = server.connect(ClientKind::Json, token).await?;

@@ -1,8 +1,8 @@
 //! Agents that the label `pods-api/view` moves from the API server to pods-api.
 //!
-//! Two experiments use a real API server with simulated nodes: [`fleet`] measures what the control plane saves, and
-//! [`moved`] what changes for one agent. Each runs on one thread, which enters the network namespace of the API server.
-//! [`chart()`] measures what the installed chart costs a real node.
+//! Two experiments use a real API server with simulated nodes: [`fleet`] measures what the control plane
+//! saves, and [`moved`] what changes for one agent. Each runs on one thread, which enters the network
+//! namespace of the API server. [`chart()`] measures what the installed chart costs a real node.
 
 mod agents;
 mod changes;

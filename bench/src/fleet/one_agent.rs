@@ -1,5 +1,5 @@
-//! The experiment `moved`: measures what an agent itself pays when it moves. These are the CPU time of its first sync,
-//! and the latency of requests that pods-api forwards.
+//! The experiment `moved`: measures what an agent itself pays when it moves. These are the CPU time of its
+//! first sync, and the latency of requests that pods-api forwards.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -152,7 +152,8 @@ impl MovedAgent<'_> {
         Ok(usage?.cpu_time().as_secs_f64() * 1e6)
     }
 
-    /// Gets an object from the servers in turn, on connections that stay open. Returns the p50 of each in microseconds.
+    /// Gets an object from the servers in turn, on connections that stay open. Returns the p50 of each in
+    /// microseconds.
     async fn gets(&self, kind: ClientKind) -> anyhow::Result<[f64; 2]> {
         let token = &self.node.tokens.collector;
         let mut connections =

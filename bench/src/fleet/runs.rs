@@ -1,5 +1,5 @@
-//! The experiment `fleet`: measures the API server while pods change, with the agents of all nodes there, with the
-//! same agents moved to pods-api, and without any.
+//! The experiment `fleet`: measures the API server while pods change, with the agents of all nodes there,
+//! with the same agents moved to pods-api, and without any.
 
 use std::time::{Duration, Instant};
 
@@ -184,8 +184,8 @@ impl FleetRuns<'_> {
         Ok(())
     }
 
-    /// Returns the mean cost of an access review. As in pods-api, those of one agent follow each other on a new
-    /// connection, with a token that the API server has not verified in the last seconds.
+    /// Returns the mean cost of an access review. As in pods-api, those of one agent follow each other on a
+    /// new connection, with a token that the API server has not verified in the last seconds.
     async fn review(&self) -> anyhow::Result<ApiServerLoad> {
         let ControlPlane { endpoint, nodes, pid, .. } = self.control_plane;
         let agents = nodes.iter().flat_map(|FleetNode { tokens, .. }| {

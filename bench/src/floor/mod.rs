@@ -1,9 +1,11 @@
-//! The simplest protocol that moves the same bytes as HTTP/2. Its server, `floor`, is a reference without HTTP/2. It is
-//! not a lower bound: a server that combines more writes, or sends without a copy, can cost less.
+//! The simplest protocol that moves the same bytes as HTTP/2. Its server, `floor`, is a reference without
+//! HTTP/2. It is not a lower bound: a server that combines more writes, or sends without a copy, can cost
+//! less.
 //!
-//! A request has [`REQUEST_BYTES`], like a GetPod request over HTTP/2 whose fields are in the HPACK table: the kind,
-//! the length of the UID, the UID, and zeros. A response begins with two little-endian `u32`, the lengths of message
-//! and padding. Then come the gRPC Length-Prefixed-Message, and padding in place of HTTP/2's frame headers.
+//! A request has [`REQUEST_BYTES`], like a GetPod request over HTTP/2 whose fields are in the HPACK table:
+//! the kind, the length of the UID, the UID, and zeros. A response begins with two little-endian `u32`, the
+//! lengths of message and padding. Then come the gRPC Length-Prefixed-Message, and padding in place of
+//! HTTP/2's frame headers.
 
 mod session;
 

@@ -8,7 +8,8 @@ use tonic::Code;
 use super::{KIND_GET, KIND_LIST, KIND_WATCH, LENGTHS_BYTES, REQUEST_BYTES};
 use crate::client::{CallEvent, EncodedCall, MessageAssembler, PodsMethod, Session};
 
-/// One connection. Responses have the order of the requests. After a watch, the connection allows no other call.
+/// One connection. Responses have the order of the requests. After a watch, the connection allows no other
+/// call.
 pub(crate) struct FloorSession {
     out: Vec<u8>,
     /// The tags of the calls whose responses are not complete, in order.
@@ -48,8 +49,8 @@ impl Session for FloorSession {
             PodsMethod::Watch => KIND_WATCH,
             PodsMethod::Lookup => unreachable!("only pods-api is asked to look up pods"),
         };
-        // An encoded GetPodRequest is a field number, the length of the UID, and the UID. `floor` needs no field
-        // number.
+        // An encoded GetPodRequest is a field number, the length of the UID, and the UID. `floor` needs no
+        // field number.
         let uid = call.request.get(1..).unwrap_or_default();
         let end = self.out.len() + REQUEST_BYTES;
         self.out.push(kind);

@@ -1,4 +1,5 @@
-//! Generates realistic pods, as protobuf and as static pod manifests. The same plan always gives the same pods.
+//! Generates realistic pods, as protobuf and as static pod manifests. The same plan always gives the same
+//! pods.
 
 mod random;
 mod template;
@@ -34,8 +35,8 @@ pub(crate) fn parse_node(text: &str) -> Result<(usize, usize), String> {
         .ok_or_else(|| format!("{text:?} is not PODSxBYTES, for example 250x15000"))
 }
 
-/// Returns encoded pods that the kubelet has rejected. They differ only in their names and UIDs, so that thousands are
-/// generated quickly.
+/// Returns encoded pods that the kubelet has rejected. They differ only in their names and UIDs, so that
+/// thousands are generated quickly.
 pub(crate) fn rejected_pods(plan: PodPlan) -> anyhow::Result<Vec<Bytes>> {
     let mut pod = plausible_json(0, 1);
     pod["status"] = json!({
@@ -61,12 +62,14 @@ pub(crate) fn running_pods(plan: PodPlan) -> Vec<Bytes> {
     (0..plan.pods as u64).map(|seed| encode(&fill(plausible_json(seed, 1), plan.pod_bytes))).collect()
 }
 
-/// Returns manifests of static pods. They have a UID, so that an edit changes the pod and does not replace it.
+/// Returns manifests of static pods. They have a UID, so that an edit changes the pod and does not replace
+/// it.
 pub(crate) fn manifests(plan: PodPlan) -> Vec<Value> {
     (0..plan.pods as u64).map(|seed| fill(static_pod(seed), plan.pod_bytes)).collect()
 }
 
-/// A pod without a status and without references to objects of the API server, which a static pod cannot have.
+/// A pod without a status and without references to objects of the API server, which a static pod cannot
+/// have.
 fn static_pod(seed: u64) -> Value {
     let mut pod = plausible_json(seed, 1);
     let remove = |object: &mut Value, names: &[&str]| {
@@ -86,8 +89,8 @@ fn static_pod(seed: u64) -> Value {
     pod
 }
 
-/// Adds the sequence number, and environment variables until the pod has the planned size. They are also the largest
-/// part of large real pods.
+/// Adds the sequence number, and environment variables until the pod has the planned size. They are also the
+/// largest part of large real pods.
 fn fill(mut pod: Value, wanted_bytes: usize) -> Value {
     pod["metadata"]["annotations"][SEQUENCE_ANNOTATION] = "0".repeat(SEQUENCE_DIGITS).into();
     let missing = wanted_bytes.saturating_sub(encode(&pod).len());

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-/// The annotation with the sequence number. It sorts before the others, so that it is near the start of an encoded pod.
+/// The annotation with the sequence number. It sorts before the others, so that it is near the start of an
+/// encoded pod.
 pub(super) const SEQUENCE_ANNOTATION: &str = "bench/sequence";
 
 /// The digits of a sequence number, with leading zeros. So all revisions of a pod have the same size.
@@ -37,7 +38,8 @@ pub(crate) fn sequence_of(head: &[u8]) -> Option<u64> {
 /// Finds the digits of the sequence number in a document.
 fn find_digits(document: &[u8]) -> Option<Range<usize>> {
     let name = memchr::memmem::find(document, SEQUENCE_ANNOTATION.as_bytes())? + SEQUENCE_ANNOTATION.len();
-    // Between name and value are at most quotes, a colon and a space in JSON, and a tag and a length in protobuf.
+    // Between name and value are at most quotes, a colon and a space in JSON, and a tag and a length in
+    // protobuf.
     let mut candidates = (name..name + 5).map(|start| start..start + SEQUENCE_DIGITS);
     candidates
         .find(|range| document.get(range.clone()).is_some_and(|digits| digits.iter().all(u8::is_ascii_digit)))

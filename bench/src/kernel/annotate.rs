@@ -55,12 +55,14 @@ pub(super) fn compare(
     Ok(())
 }
 
-/// Returns the CPU time of a filter in microseconds, and by which factor its heap grows after a tenth of the lines.
+/// Returns the CPU time of a filter in microseconds, and by which factor its heap grows after a tenth of the
+/// lines.
 fn filter(command: &mut Command, input: &str) -> anyhow::Result<(f64, f64)> {
     let mut child = PodProcess(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
     let (mut writer, reader) = child.0.stdin.take().zip(child.0.stdout.take()).context("they are pipes")?;
     std::thread::scope(|scope| {
-        // The filter keeps running while it is measured, and the empty lines push the others through its buffers.
+        // The filter keeps running while it is measured, and the empty lines push the others through its
+        // buffers.
         let writing = scope.spawn(move || {
             writer
                 .write_all(input.as_bytes())

@@ -1,5 +1,5 @@
-//! How the cost of a watch of containers grows with their number. Each watch is the only one, so the server reads all
-//! containers for it.
+//! How the cost of a watch of containers grows with their number. Each watch is the only one, so the server
+//! reads all containers for it.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use crate::setup::ExperimentSetup;
 /// The time in which the server drops its containers after a watch.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// Measures with a container in a tenth of these pods, and then in all of them. Then measures `annotate` with these.
+/// Measures with a container in a tenth of these pods, and then in all of them. Then measures `annotate` with
+/// these.
 pub(super) fn sync_containers(
     ratios: &mut Figures,
     server: &mut RunningServer,

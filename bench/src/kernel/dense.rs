@@ -1,4 +1,5 @@
-//! Costs that must not depend on what else the machine runs: pipes of the container runtime, and processes of pods.
+//! Costs that must not depend on what else the machine runs: pipes of the container runtime, and processes of
+//! pods.
 
 use std::io::PipeWriter;
 use std::path::Path;
@@ -91,8 +92,8 @@ pub(super) fn compare_memory(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<()> {
     let memory = |program: &Path| {
-        // A page fault also maps the neighbouring pages that are cached, so resident memory depends on how the program got
-        // into the page cache. With a new copy of each, that is the same for both.
+        // A page fault also maps the neighbouring pages that are cached, so resident memory depends on how
+        // the program got into the page cache. With a new copy of each, that is the same for both.
         let directory = tempfile::tempdir()?;
         let copy = directory.path().join("pods-api");
         std::fs::copy(program, &copy).with_context(|| format!("copying {}", program.display()))?;

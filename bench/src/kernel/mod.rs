@@ -1,5 +1,5 @@
-//! Measures the CPU time that pods-api needs to identify callers, with eBPF and with procfs, the latency of lookups, and
-//! the CPU time of the eBPF programs while processes start as fast as possible.
+//! Measures the CPU time that pods-api needs to identify callers, with eBPF and with procfs, the latency of
+//! lookups, and the CPU time of the eBPF programs while processes start as fast as possible.
 
 mod annotate;
 mod containers;

@@ -6,8 +6,8 @@ use anyhow::{Context as _, ensure};
 
 const SWITCH: &str = "/proc/sys/kernel/bpf_stats_enabled";
 
-/// Makes the kernel measure the run time. Dropping it restores the old setting, because the measurement slows all
-/// programs down.
+/// Makes the kernel measure the run time. Dropping it restores the old setting, because the measurement slows
+/// all programs down.
 pub(super) struct ProgramStatistics {
     before: String,
 }

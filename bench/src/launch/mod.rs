@@ -20,8 +20,8 @@ pub(crate) const NODE_NAME: &str = "bench";
 
 /// Returns a command that runs `program`, on one CPU if `cpu` is set.
 ///
-/// The kernel ends the program when this process ends, even if this process is killed. Otherwise, the program would use
-/// CPU time during the next measurement.
+/// The kernel ends the program when this process ends, even if this process is killed. Otherwise, the program
+/// would use CPU time during the next measurement.
 pub(crate) fn command(program: &Path, cpu: Option<usize>) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "TERM"]);
@@ -32,8 +32,8 @@ pub(crate) fn command(program: &Path, cpu: Option<usize>) -> Command {
     command
 }
 
-/// Returns a command that runs pods-api with the pods in the directory `manifests`. Add `--sources`: the machine may
-/// belong to a cluster, which has other pods.
+/// Returns a command that runs pods-api with the pods in the directory `manifests`. Add `--sources`: the
+/// machine may belong to a cluster, which has other pods.
 pub(crate) fn pods_api_command(
     program: &Path,
     cpu: Option<usize>,
@@ -51,7 +51,8 @@ pub(crate) fn pods_api_command(
     command.args(["--node-name", NODE_NAME, "--admin", "127.0.0.1:0", "--max-connections", "4096"]);
     // Includes the cost of the rate limiter, but rejects no call.
     command.args(["--rate-limit-qps", "1000000000", "--rate-limit-burst", "1000000000"]);
-    // The bench is one caller that stands for many. A variable, because an argument of the experiment may replace it.
+    // The bench is one caller that stands for many. A variable, because an argument of the experiment may
+    // replace it.
     command.env("PODS_API_CALLER_SHARE", "100");
     command
 }

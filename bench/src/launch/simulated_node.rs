@@ -38,7 +38,8 @@ impl Drop for NewPins {
     }
 }
 
-/// The pods of a node, and the directory of its servers. Dropping it removes the directory. Drop the servers first.
+/// The pods of a node, and the directory of its servers. Dropping it removes the directory. Drop the servers
+/// first.
 pub(crate) struct SimulatedNode {
     directory: tempfile::TempDir,
     manifests: Vec<Value>,

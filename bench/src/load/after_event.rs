@@ -14,9 +14,9 @@ use crate::report::Sample;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Changes a pod, waits for the event, and lists the pods, `rounds` times. Returns the cost and latency of the lists,
-/// and the latency from each change to its event. The cost includes that of the changes and of their delivery to one
-/// watch.
+/// Changes a pod, waits for the event, and lists the pods, `rounds` times. Returns the cost and latency of
+/// the lists, and the latency from each change to its event. The cost includes that of the changes and of
+/// their delivery to one watch.
 pub(crate) fn list_after_event(
     target: &Target,
     changer: &mut PodChanger,

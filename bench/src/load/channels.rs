@@ -72,7 +72,8 @@ impl Channels {
         Ok(())
     }
 
-    /// Queues a call, which [`Channels::flush`] sends. Returns false if the server's limits do not allow it now.
+    /// Queues a call, which [`Channels::flush`] sends. Returns false if the server's limits do not allow it
+    /// now.
     pub(crate) fn start(&mut self, channel: usize, call: &EncodedCall, tag: u64) -> bool {
         self.channels[channel].session.start(call, tag)
     }
@@ -100,7 +101,8 @@ impl Channels {
         Ok(self.events.iter().map(|event| event.data.u64() as usize).collect())
     }
 
-    /// Makes one call on the first connection, and waits for its end. Returns the captured start of the last message.
+    /// Makes one call on the first connection, and waits for its end. Returns the captured start of the last
+    /// message.
     pub(crate) fn call(&mut self, call: &EncodedCall) -> anyhow::Result<Bytes> {
         ensure!(self.start(0, call, 0), "the server allows no call on a new connection");
         self.flush(0)?;

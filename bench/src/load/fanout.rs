@@ -32,12 +32,14 @@ pub(crate) struct FanoutPlan {
 /// A change, and its events.
 struct PublishedChange {
     at: Instant,
-    /// The number of watches that have received it. All of them, unless the server has merged it with a later change.
+    /// The number of watches that have received it. All of them, unless the server has merged it with a later
+    /// change.
     received: u64,
     last_received: Instant,
 }
 
-/// Opens the watches, changes pods, and measures the deliveries. The latency is that from a change to the last watch.
+/// Opens the watches, changes pods, and measures the deliveries. The latency is that from a change to the
+/// last watch.
 pub(crate) fn fan_out(target: &Target, changer: &mut PodChanger, plan: FanoutPlan) -> anyhow::Result<Sample> {
     let mut watchers = Watchers::open(target, plan.connections, plan.streams)?;
     watchers.sync(SYNC_TIMEOUT)?;
@@ -53,7 +55,8 @@ pub(crate) fn fan_out(target: &Target, changer: &mut PodChanger, plan: FanoutPla
     Sample::new(published.values().map(|change| change.received).sum(), costs, latency.summary())
 }
 
-/// Changes pods while no watch is open. Returns the CPU time that the server takes to read a change, in microseconds.
+/// Changes pods while no watch is open. Returns the CPU time that the server takes to read a change, in
+/// microseconds.
 pub(crate) fn read_changes(
     target: &Target,
     changer: &mut PodChanger,
@@ -67,8 +70,8 @@ pub(crate) fn read_changes(
     Ok(meter.finish()?.server.micros_per(count))
 }
 
-/// Publishes changes at a rate. Returns them by sequence number when all watches have received the last change of each
-/// pod, or after a time limit.
+/// Publishes changes at a rate. Returns them by sequence number when all watches have received the last
+/// change of each pod, or after a time limit.
 fn publish(
     watchers: &mut Watchers,
     changer: &mut PodChanger,
@@ -111,8 +114,8 @@ fn publish(
         })?;
     }
     if watchers.all().is_empty() {
-        // Without a watch, nothing shows when the server has read the last change. An idle server uses no CPU time
-        // during this pause.
+        // Without a watch, nothing shows when the server has read the last change. An idle server uses no CPU
+        // time during this pause.
         std::thread::sleep(Duration::from_millis(50));
     }
     Ok(published)

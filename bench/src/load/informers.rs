@@ -10,8 +10,8 @@ use tokio::net::UnixStream;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-/// With HTTP/1.0, the body is not chunked. Like client-go, this asks for protobuf, which the API server sends, or else
-/// JSON, which pods-api sends.
+/// With HTTP/1.0, the body is not chunked. Like client-go, this asks for protobuf, which the API server
+/// sends, or else JSON, which pods-api sends.
 const REQUEST: &str = "GET /api/v1/pods?watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan\
                        &allowWatchBookmarks=true&timeoutSeconds=3600 HTTP/1.0\r\nHost: localhost\r\n\
                        Accept: application/vnd.kubernetes.protobuf,application/json\r\n\r\n";

@@ -1,7 +1,7 @@
 //! Loads a server over many connections and streams.
 //!
-//! Each load uses one thread, because the server has one CPU and the client the other one. Outcomes show how busy the
-//! client was, so that its limit is not mistaken for the server's.
+//! Each load uses one thread, because the server has one CPU and the client the other one. Outcomes show how
+//! busy the client was, so that its limit is not mistaken for the server's.
 
 mod after_event;
 mod api_connection;

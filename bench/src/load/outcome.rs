@@ -22,7 +22,8 @@ pub(crate) struct LoadOutcome {
     pub(crate) failed: HashMap<Code, u64>,
     /// What the server has said about the first failure, after a colon.
     pub(crate) first_failure: String,
-    /// The latencies of answered calls. An open loop adds those without a response at the end, with their time until then.
+    /// The latencies of answered calls. An open loop adds those without a response at the end, with their
+    /// time until then.
     pub(crate) latency: Latency,
     pub(crate) costs: Costs,
     pub(crate) elapsed: Duration,

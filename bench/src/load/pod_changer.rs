@@ -1,7 +1,7 @@
 //! Changes the pods of a server.
 //!
-//! A server reads manifests from a directory. Each change is written to a staging directory first. So at the moment of
-//! the change only a rename remains.
+//! A server reads manifests from a directory. Each change is written to a staging directory first. So at the
+//! moment of the change only a rename remains.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;

@@ -20,7 +20,8 @@ const GRACE: Duration = Duration::from_secs(5);
 /// When requests start.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum RequestPace {
-    /// Each response starts the next request. Shows cost and throughput. The latencies say nothing about waiting.
+    /// Each response starts the next request. Shows cost and throughput. The latencies say nothing about
+    /// waiting.
     Closed,
     /// Requests are due at a fixed rate, whatever the server does. Latencies start at the due time.
     Open {
@@ -132,7 +133,8 @@ impl<'a> RequestLoop<'a> {
                 self.outcome = Some(LoadOutcome::start(self.target)?);
             }
             let is_stopped = self.outcome.as_ref().is_some_and(|outcome| !observer(outcome));
-            // Wait for a slow server: in a closed loop for one response, in an open loop for all that are due.
+            // Wait for a slow server: in a closed loop for one response, in an open loop for all that are
+            // due.
             let is_complete = || if arrivals.is_none() { self.has_response() } else { self.is_idle() };
             if is_stopped || (now >= end && (is_complete() || now >= end + GRACE)) {
                 return self.finish(end);
@@ -192,8 +194,8 @@ impl<'a> RequestLoop<'a> {
             self.in_flight[channel] += 1;
             self.next_call += 1;
             if self.plan.pace != RequestPace::Closed {
-                // An open loop spreads its requests over the connections. A closed loop stays on the connection that
-                // was just read, whose requests then share a write.
+                // An open loop spreads its requests over the connections. A closed loop stays on the
+                // connection that was just read, whose requests then share a write.
                 self.next_channel = (channel + 1) % self.channels.len();
             }
             if unflushed.last() != Some(&channel) {

@@ -20,9 +20,9 @@ pub(crate) struct WatchStartCost {
     pub(crate) message_bytes: u64,
 }
 
-/// Opens `streams` watches on each of `connections` connections and closes the connections. Then changes pods, and
-/// resumes the watches. Returns the cost of the first sync, in which each watch receives all pods, and that of the
-/// resumption, in which it receives only the changes.
+/// Opens `streams` watches on each of `connections` connections and closes the connections. Then changes
+/// pods, and resumes the watches. Returns the cost of the first sync, in which each watch receives all pods,
+/// and that of the resumption, in which it receives only the changes.
 pub(crate) fn resume(
     target: &Target,
     changer: &mut PodChanger,

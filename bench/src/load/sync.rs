@@ -12,8 +12,9 @@ use crate::report::Sample;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Opens watches at once, each on its own connection, and receives until each has all pods or has ended. The latency is that
-/// from the first connection to each INITIAL_SYNC_COMPLETE. Returns the number of pods in all watches.
+/// Opens watches at once, each on its own connection, and receives until each has all pods or has ended. The
+/// latency is that from the first connection to each INITIAL_SYNC_COMPLETE. Returns the number of pods in all
+/// watches.
 pub(crate) fn initial_sync(
     target: &Target,
     call: &EncodedCall,

@@ -75,7 +75,8 @@ pub(crate) fn list_pods(target: &Target) -> anyhow::Result<Vec<Bytes>> {
     Ok(ListPodsResponse::decode(response).context("decoding the ListPodsResponse")?.pods)
 }
 
-/// Returns a GetPod call for each pod of a server. Waits for the rate limit, which an earlier load may have reached.
+/// Returns a GetPod call for each pod of a server. Waits for the rate limit, which an earlier load may have
+/// reached.
 pub(crate) fn get_calls(target: &Target) -> anyhow::Result<Vec<EncodedCall>> {
     let is_rejected =
         |error: &anyhow::Error| error.downcast_ref().map(Status::code) == Some(Code::ResourceExhausted);

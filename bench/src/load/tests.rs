@@ -184,8 +184,8 @@ fn open_loop_sends_every_request_that_is_due() {
 
 #[test]
 fn latency_includes_the_time_before_a_request_can_be_sent() {
-    // This server never answers. With one stream, only the first request can be sent. But the latencies must include
-    // each request that was due.
+    // This server never answers. With one stream, only the first request can be sent. But the latencies must
+    // include each request that was due.
     let directory = tempfile::tempdir().unwrap();
     let socket = directory.path().join("sock");
     let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();

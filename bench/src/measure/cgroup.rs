@@ -1,5 +1,5 @@
-//! Creates cgroups for a server. They measure its highest memory use, including socket buffers. They can also limit its
-//! CPU time, because node agents often have such a limit.
+//! Creates cgroups for a server. They measure its highest memory use, including socket buffers. They can also
+//! limit its CPU time, because node agents often have such a limit.
 //!
 //! If this process may not create cgroups, the memory use is unknown, and a CPU quota is an error.
 
@@ -35,7 +35,8 @@ impl ServerCgroups {
     /// Creates the cgroups, with cgroup v1 or v2. `cpu_quota` is a number of CPUs.
     pub(crate) fn create(cpu_quota: Option<f64>) -> anyhow::Result<Self> {
         let cpu = cpu_quota.map(create_with_quota).transpose()?;
-        // With cgroup v2, a process has only one cgroup, so the cgroup with the quota also measures the memory.
+        // With cgroup v2, a process has only one cgroup, so the cgroup with the quota also measures the
+        // memory.
         let is_shared = cpu.as_ref().is_some_and(|cpu| cpu.file == "cpu.max");
         let memory_files = ["memory.max_usage_in_bytes", "memory.peak"];
         let memory = if is_shared { None } else { Cgroup::create("memory", memory_files) };
@@ -87,8 +88,9 @@ fn create_with_quota(cores: f64) -> anyhow::Result<Cgroup> {
 }
 
 impl Cgroup {
-    /// Creates a cgroup that has one of `files`, the names in cgroup v1 and v2. Tries the cgroup of this process first,
-    /// then those above it, because with cgroup v2 a cgroup with processes has no controllers for its children.
+    /// Creates a cgroup that has one of `files`, the names in cgroup v1 and v2. Tries the cgroup of this
+    /// process first, then those above it, because with cgroup v2 a cgroup with processes has no controllers
+    /// for its children.
     pub(crate) fn create(controller: &str, [v1, v2]: [&'static str; 2]) -> Option<Self> {
         let mount = Path::new("/sys/fs/cgroup");
         let is_v2 = mount.join("cgroup.controllers").exists();

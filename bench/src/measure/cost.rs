@@ -11,8 +11,8 @@ pub(crate) struct Usage {
     at: Instant,
     /// The time of the threads that exist.
     cpu_nanos: u64,
-    /// The time of all threads, also those that have ended. Its two parts are each rounded down to a clock tick. 0 if a
-    /// thread is left out.
+    /// The time of all threads, also those that have ended. Its two parts are each rounded down to a clock
+    /// tick. 0 if a thread is left out.
     cpu_ticks: u64,
     switches: u64,
 }
@@ -126,8 +126,8 @@ impl Memory {
     }
 }
 
-/// The bytes that a process has written to sockets and files since its start. `send` and `sendmsg` do not count, but
-/// programs in Go do not use them for TCP.
+/// The bytes that a process has written to sockets and files since its start. `send` and `sendmsg` do not
+/// count, but programs in Go do not use them for TCP.
 pub(crate) fn written_bytes(pid: u32) -> anyhow::Result<u64> {
     Ok(process(pid)?.io().with_context(|| format!("reading the I/O counters of process {pid}"))?.wchar)
 }

@@ -23,7 +23,8 @@ pub(crate) struct LatencySummary {
     pub(crate) p90: u64,
     pub(crate) p99: u64,
     pub(crate) max: u64,
-    /// Percentiles 0, 50, 75, 87.5 and so on, with their latencies. On a logarithmic axis, their distances are equal.
+    /// Percentiles 0, 50, 75, 87.5 and so on, with their latencies. On a logarithmic axis, their distances
+    /// are equal.
     pub(crate) curve: Vec<(f64, u64)>,
 }
 
@@ -37,7 +38,8 @@ impl Latency {
         self.0.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// Returns the counts of at most ten ranges from the shortest latency to the longest, each with its upper bound.
+    /// Returns the counts of at most ten ranges from the shortest latency to the longest, each with its upper
+    /// bound.
     pub(crate) fn histogram(&self) -> Vec<(u64, u64)> {
         let shortest = self.0.min().max(1) as f64;
         let longest = self.0.max() as f64;

@@ -28,8 +28,8 @@ impl Spread {
     }
 }
 
-/// Fits `y = constant * x ^ exponent` to points, by least squares of the logarithms. Returns the exponent, or `None`
-/// without two different positive points.
+/// Fits `y = constant * x ^ exponent` to points, by least squares of the logarithms. Returns the exponent, or
+/// `None` without two different positive points.
 pub(crate) fn fit_exponent(points: &[(f64, f64)]) -> Option<f64> {
     let logs: Vec<(f64, f64)> =
         points.iter().filter(|(x, y)| *x > 0.0 && *y > 0.0).map(|(x, y)| (x.ln(), y.ln())).collect();

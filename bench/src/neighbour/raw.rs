@@ -56,7 +56,8 @@ impl RawClient {
         Ok(self.0.write_all(&frames)?)
     }
 
-    /// Sends a request with a message of `length` bytes, except for the last byte. Stops when the server rejects it.
+    /// Sends a request with a message of `length` bytes, except for the last byte. Stops when the server
+    /// rejects it.
     pub(super) fn send_unfinished(&mut self, path: &str, length: u32) -> anyhow::Result<()> {
         let mut request = Vec::new();
         write_request(&mut request, 1, path);

@@ -1,5 +1,5 @@
-//! Budgets: the goals for ratios and figures. A budget that the last release misses also has a ceiling, which guards against
-//! a regression.
+//! Budgets: the goals for ratios and figures. A budget that the last release misses also has a ceiling, which
+//! guards against a regression.
 
 use std::fmt;
 use std::path::Path;

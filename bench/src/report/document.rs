@@ -1,9 +1,9 @@
 //! Writes figures of a run into a Markdown document.
 //!
-//! The document marks each place with `<!-- bench NAME -->` before it, and `<!-- end -->` after it. The name is that of
-//! a block of [`Published`], or `EXPERIMENT: TITLE` for a whole table. The title is that of a table of the experiment,
-//! the ID of a workload, `costs` for the CPU time by workload and server, `p50` or `p99` for the latency, or
-//! `conditions` for the machine and its load.
+//! The document marks each place with `<!-- bench NAME -->` before it, and `<!-- end -->` after it. The name
+//! is that of a block of [`Published`], or `EXPERIMENT: TITLE` for a whole table. The title is that of a
+//! table of the experiment, the ID of a workload, `costs` for the CPU time by workload and server, `p50` or
+//! `p99` for the latency, or `conditions` for the machine and its load.
 //!
 //! A place stays as it is unless the run has all its experiments. So the tables of a document can be from
 //! different runs, and each block should name its own.

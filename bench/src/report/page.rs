@@ -1,4 +1,5 @@
-//! The results as one HTML page that needs no other file. Its colours follow the theme of the reader's browser.
+//! The results as one HTML page that needs no other file. Its colours follow the theme of the reader's
+//! browser.
 
 use minijinja::Environment;
 use minijinja::value::Serde;

@@ -24,7 +24,8 @@ struct Tick {
     label: String,
 }
 
-/// The median of a server's samples as a bar, and the range of the samples. Lengths are in percent of the longest bar.
+/// The median of a server's samples as a bar, and the range of the samples. Lengths are in percent of the
+/// longest bar.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Bar {
     label: String,

@@ -14,7 +14,8 @@ use super::results::{Experiment, PODS_API, Run, WorkloadResult};
 use super::units::Unit;
 use crate::measure::Spread;
 
-/// Begins the name of a run in a text without figures. The experiments follow, as in `{run of compare, chart}`.
+/// Begins the name of a run in a text without figures. The experiments follow, as in
+/// `{run of compare, chart}`.
 const RUN_OF: &str = "run of ";
 
 /// The figures that a document shows.

@@ -55,8 +55,8 @@ impl Ratio {
         Some(Self { spread: Spread::of(&rounds)?, rounds })
     }
 
-    /// What to write after the ratio: nothing if it is reliable, `~` if all rounds agree only which server takes less,
-    /// and `noise` if they do not.
+    /// What to write after the ratio: nothing if it is reliable, `~` if all rounds agree only which server
+    /// takes less, and `noise` if they do not.
     fn mark(&self) -> &'static str {
         let Spread { median, min, max } = self.spread;
         let is_near = |value: f64| (value / median - 1.0).abs() <= TOLERANCE;

@@ -1,7 +1,7 @@
 //! The results of the experiments, as run.json stores them.
 //!
-//! All experiments use the same types: loads under which servers took turns, and tables of other figures. So a new
-//! experiment needs no code here, and each figure can have a budget.
+//! All experiments use the same types: loads under which servers took turns, and tables of other figures. So
+//! a new experiment needs no code here, and each figure can have a budget.
 
 use std::path::Path;
 

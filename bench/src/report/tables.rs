@@ -34,8 +34,8 @@ impl Experiment {
         workloads.chain(self.tables.iter().map(Figures::table)).collect()
     }
 
-    /// A figure with a row for each workload, and a column for each server. After the figure of another server is the
-    /// ratio of the first one to it.
+    /// A figure with a row for each workload, and a column for each server. After the figure of another
+    /// server is the ratio of the first one to it.
     pub(super) fn table_of(&self, compared: ComparedFigure) -> TextTable {
         let head = match compared {
             ComparedFigure::Cpu => "CPU time of the server",

@@ -31,7 +31,8 @@ impl Unit {
         }
     }
 
-    /// Formats a median and its range for a document. They get a third digit only if the rounds agree in the second.
+    /// Formats a median and its range for a document. They get a third digit only if the rounds agree in the
+    /// second.
     pub(crate) fn format_rounded(self, spread: &Spread) -> String {
         let width = spread.max - spread.min;
         let second_place = 10_f64.powf(spread.median.abs().log10().floor() - 1.0);
@@ -48,7 +49,8 @@ impl Unit {
         format!("{number}{unit}")
     }
 
-    /// Whether a single value is enough to decide about a budget, because other load on the machine hardly changes it.
+    /// Whether a single value is enough to decide about a budget, because other load on the machine hardly
+    /// changes it.
     pub(crate) fn is_exact(self) -> bool {
         matches!(self, Self::Bytes | Self::Count | Self::Exponent)
     }

@@ -1,9 +1,9 @@
 //! The comparison server `floor`: one thread that writes stored bytes.
 //!
-//! It waits in epoll, answers up to [`BATCH`] requests with one write, and writes each change to each connection that
-//! watches. A thread for each connection that blocks in `read` would need fewer system calls. But the kernel wakes such
-//! a thread each time the client reads from a full socket, which costs more. Writes block, because the client of the
-//! bench always reads.
+//! It waits in epoll, answers up to [`BATCH`] requests with one write, and writes each change to each
+//! connection that watches. A thread for each connection that blocks in `read` would need fewer system calls.
+//! But the kernel wakes such a thread each time the client reads from a full socket, which costs more. Writes
+//! block, because the client of the bench always reads.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice, Read as _, Write as _};

@@ -12,8 +12,8 @@ const WATCH_BUFFER: usize = 1_024;
 
 /// The pods, by UID.
 pub(crate) struct ServedPods {
-    /// The thread `manifest` writes it, and calls read it. It is locked while a change is sent, so that a new watch gets
-    /// each change either with its first pods or as an event, but not twice.
+    /// The thread `manifest` writes it, and calls read it. It is locked while a change is sent, so that a new
+    /// watch gets each change either with its first pods or as an event, but not twice.
     by_uid: RwLock<BTreeMap<String, Bytes>>,
     /// From the thread `manifest` to all watches.
     changes: broadcast::Sender<Bytes>,

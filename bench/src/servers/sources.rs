@@ -1,6 +1,8 @@
-//! An API server and a kubelet's Pods API with the same pods, which do not change. Both run on one thread of the bench.
+//! An API server and a kubelet's Pods API with the same pods, which do not change. Both run on one thread of
+//! the bench.
 //!
-//! The API server of the tests keeps each pod as a tree of JSON values, which is too large for thousands of pods.
+//! The API server of the tests keeps each pod as a tree of JSON values, which is too large for thousands of
+//! pods.
 
 use std::convert::Infallible;
 use std::path::Path;

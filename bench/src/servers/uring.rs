@@ -1,7 +1,7 @@
 //! The comparison server `tokio-uring`: the generated service on tokio-uring, with one thread and one ring.
 //!
-//! tokio-uring needs to own the buffer of each operation, and has no HTTP server. So [`UringIo`] copies between its
-//! buffers and those of hyper.
+//! tokio-uring needs to own the buffer of each operation, and has no HTTP server. So [`UringIo`] copies
+//! between its buffers and those of hyper.
 
 use std::future::Future;
 use std::io;
@@ -29,8 +29,8 @@ pub(super) fn run(listener: UnixListener, pods: Arc<ServedPods>) -> anyhow::Resu
 }
 
 async fn serve(listener: UnixListener, pods: Arc<ServedPods>) -> anyhow::Result<()> {
-    // The listener of tokio-uring sets SO_REUSEPORT, which newer kernels do not allow for UNIX sockets. That of tokio
-    // works on this runtime, too.
+    // The listener of tokio-uring sets SO_REUSEPORT, which newer kernels do not allow for UNIX sockets. That
+    // of tokio works on this runtime, too.
     listener.set_nonblocking(true)?;
     let listener = tokio::net::UnixListener::from_std(listener)?;
     let service = TowerToHyperService::new(PodsServer::new(PodsService(pods)));

@@ -126,15 +126,16 @@ impl ApiFaults {
         polls.spawn_on(fetch(self.pods_api.clone(), self.tokens.writer.clone(), FORWARDED), &self.runtime);
     }
 
-    /// Makes the API server answer new requests of the node and of the agents with 429, for up to a minute. Fails if the
-    /// read-only agent then lacks its pods.
+    /// Makes the API server answer new requests of the node and of the agents with 429, for up to a minute.
+    /// Fails if the read-only agent then lacks its pods.
     pub(super) fn begin_overload(&mut self, node: &TestNode) -> anyhow::Result<()> {
         // The server may just have restarted.
         retry(TIMEOUT, || self.check_reader())?;
         fs::write(node.path(FLOW_CONTROL), flow_control())?;
         node.kubectl(&["create", "--validate=false", "--filename", FLOW_CONTROL])?;
         retry(TIMEOUT, || {
-            // A priority level without seats still runs one request. This one takes that place: its body never ends.
+            // A priority level without seats still runs one request. This one takes that place: its body
+            // never ends.
             let mut kubectl = node.command("kubectl")?;
             kubectl.args(["create", "--as", AGENT, "--raw", FORWARDED, "--filename=-"]);
             self.endless.push(kubectl.stdin(Stdio::piped()).stderr(Stdio::null()).spawn()?);

@@ -69,8 +69,8 @@ struct ApiServer {
 struct Changer {
     api: ApiServer,
     manifest: PathBuf,
-    /// The manifest changes once between two pauses. After several quick edits, the kubelet can leave the old mirror in
-    /// the API server for minutes.
+    /// The manifest changes once between two pauses. After several quick edits, the kubelet can leave the old
+    /// mirror in the API server for minutes.
     may_change_manifest: bool,
     random: Random,
     version: u64,

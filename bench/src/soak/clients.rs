@@ -1,4 +1,5 @@
-//! The clients of a soak. Each keeps the pods that its watch has shown, and opens a new watch after any error.
+//! The clients of a soak. Each keeps the pods that its watch has shown, and opens a new watch after any
+//! error.
 //!
 //! Also during faults, no client may see a revision or a status go back, or lose a pod that is never deleted.
 
@@ -132,7 +133,8 @@ impl Clients {
         of_watcher.or_else(|| self.tracer.check(expected).err().map(|error| format!("the tracer: {error:#}")))
     }
 
-    /// Describes the first client that lacks a pod or its labels. Statuses and deletions can also differ because the kubelet is late.
+    /// Describes the first client that lacks a pod or its labels. Statuses and deletions can also differ
+    /// because the kubelet is late.
     pub(super) fn outdated(&self, expected: &PodStates) -> Option<String> {
         self.watchers.iter().find_map(|client| {
             let view = lock(&client.view);

@@ -261,8 +261,8 @@ impl FaultPlan {
     }
 }
 
-/// Whether the standby can serve during these faults. A server with only saved pods leaves it the port while the API
-/// server is ready.
+/// Whether the standby can serve during these faults. A server with only saved pods leaves it the port while
+/// the API server is ready.
 pub(super) fn leave_port_to_standby(faults: &[Fault]) -> bool {
     let has = |fault| faults.contains(&fault);
     has(Fault::Gone) || has(Fault::Killed) && has(Fault::Overload)

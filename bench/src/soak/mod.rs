@@ -1,23 +1,25 @@
 //! The soak: pods-api on a real node, with changing pods, many clients and random faults.
 //!
-//! It runs in rounds. In each, pods change while up to three faults last. Then the faults end and the changes pause.
-//! At this *quiet moment*, every client must have the pods of the API server, and a tracer their containers.
+//! It runs in rounds. In each, pods change while up to three faults last. Then the faults end and the changes
+//! pause. At this *quiet moment*, every client must have the pods of the API server, and a tracer their
+//! containers.
 //!
 //! The main thread causes the faults. It enters the node's network, and so do the threads of the clients.
 //!
 //! The soak fails in these cases:
 //!
 //! - No quiet moment comes within four minutes.
-//! - A client sees a revision or a status go back, loses a pod that is never deleted, or gets a pod again after its
-//!   end.
+//! - A client sees a revision or a status go back, loses a pod that is never deleted, or gets a pod again
+//!   after its end.
 //! - During a fault of the API server, a moved agent does not get `/livez` and its pods within 45 s. In an
 //!   overload, and from the standby, it only needs to get what the API server would give it.
 //! - In an overload, a read-only agent does not get its pods from the cache of a running server.
-//! - The server waits on a silent connection for more than 65 s, or a forwarded get fails because its connection
-//!   closed.
+//! - The server waits on a silent connection for more than 65 s, or a forwarded get fails because its
+//!   connection closed.
 //! - DNS is slow while an agent polls and the API server gets another address, and then the agent lacks
 //!   answers, or the server does not reconnect.
-//! - On a sick node, an agent cannot start with a new token, or `doctor` is silent about the disk or the clock.
+//! - On a sick node, an agent cannot start with a new token, or `doctor` is silent about the disk or the
+//!   clock.
 //! - A client lacks a pod or a label for a minute while `doctor` says that all is ok.
 //! - The server exits, a saved file is damaged, or an unfinished one stays.
 //! - Resident memory or descriptors grow by more than 10% in the second half of a run of 20 minutes or more.
@@ -57,15 +59,18 @@ use summary::{QuietMoment, SoakSummary};
 
 /// From this duration on, one server runs for the whole second half, and must not grow in it.
 const LONG: Duration = Duration::from_mins(20);
-/// The part of a long soak in which servers are replaced. The last one fills its history of changes before the middle.
+/// The part of a long soak in which servers are replaced. The last one fills its history of changes before
+/// the middle.
 const WITH_NEW_SERVERS: f64 = 0.4;
-/// How long the clients and the API server may differ after a round. The kubelet can take two minutes to connect again.
+/// How long the clients and the API server may differ after a round. The kubelet can take two minutes to
+/// connect again.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(240);
 /// After this time, a moment also counts as quiet if a pod still starts or stops.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long a client may be wrong while `doctor` reports nothing.
 const SILENT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a node is sick at least. The server's periodic work runs meanwhile, and a stalled write becomes overdue.
+/// How long a node is sick at least. The server's periodic work runs meanwhile, and a stalled write becomes
+/// overdue.
 const SICKNESS: Duration = Duration::from_secs(25);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(500);
@@ -182,8 +187,8 @@ impl Soak<'_> {
             fault.begin(&mut self.node, &mut self.server, &mut self.api)?;
         }
         std::thread::sleep(duration);
-        // The cache needs no API server, and the standby needs no cache. The agent may write pods, so it is in
-        // pass-through, and gets the 429 of an overload.
+        // The cache needs no API server, and the standby needs no cache. The agent may write pods, so it is
+        // in pass-through, and gets the 429 of an overload.
         let lacks_cache = leave_port_to_standby(faults) || faults.contains(&Fault::Overload);
         match (faults.iter().any(|fault| fault.is_of_api_server()), lacks_cache) {
             (true, false) | (false, true) => self.api.check_agent()?,

@@ -1,5 +1,5 @@
-//! A TCP load balancer between pods-api and the API server, whose open connections can fail. New ones always work, as if
-//! another API server answered them. It has a host name, and can move to another address.
+//! A TCP load balancer between pods-api and the API server, whose open connections can fail. New ones always
+//! work, as if another API server answered them. It has a host name, and can move to another address.
 
 use std::io;
 use std::net::Ipv4Addr;

@@ -94,7 +94,8 @@ impl SoakServer {
         Ok(())
     }
 
-    /// Limits the size of the server's files, so that the kernel kills it in the middle of the next save of its pods.
+    /// Limits the size of the server's files, so that the kernel kills it in the middle of the next save of
+    /// its pods.
     pub(super) fn kill_in_save(&mut self, node: &TestNode) -> anyhow::Result<()> {
         let pid = Pid::from_child(&self.current.child);
         let pods = self.state("pods");

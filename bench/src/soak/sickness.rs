@@ -1,6 +1,7 @@
 //! The faults of a sick node: no free PIDs, a frozen file system, and a wrong clock.
 //!
-//! They affect only the soak's servers. The cgroup and the file system are the soak's own, and libfaketime shifts the clock.
+//! They affect only the soak's servers. The cgroup and the file system are the soak's own, and libfaketime
+//! shifts the clock.
 
 use std::fs;
 use std::io::Read as _;

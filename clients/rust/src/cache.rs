@@ -17,10 +17,12 @@ use crate::{Change, Error, Index, Match, Options, Pod, Status, Watch};
 
 /// Keeps the pods of the node in memory. Clones share them.
 ///
-/// While the server is unreachable, the cache keeps its pods, and connects again with a backoff. Then it gets the changes that
-/// it has missed, or replaces all pods in one step. It logs a warning with `tracing` when it becomes stale.
+/// While the server is unreachable, the cache keeps its pods, and connects again with a backoff. Then it gets
+/// the changes that it has missed, or replaces all pods in one step. It logs a warning with `tracing` when it
+/// becomes stale.
 ///
-/// The methods that find one pod allocate nothing. They also find deleted pods for a minute, at most the last 4,096.
+/// The methods that find one pod allocate nothing. They also find deleted pods for a minute, at most the last
+/// 4,096.
 #[derive(Debug, Clone)]
 pub struct Cache {
     state: Arc<SharedState>,
@@ -32,8 +34,8 @@ pub struct Cache {
 
 /// A stream of the changes of a [`Cache`], which can be ahead of it. It never ends.
 ///
-/// A slow reader delays nobody else, and holds at most one change for each pod. So it skips states that are over, and
-/// pods that have come and gone in the meantime. A [`Watch`] has every event.
+/// A slow reader delays nobody else, and holds at most one change for each pod. So it skips states that are
+/// over, and pods that have come and gone in the meantime. A [`Watch`] has every event.
 #[derive(Debug)]
 #[must_use]
 pub struct Changes {
@@ -42,8 +44,8 @@ pub struct Changes {
 }
 
 impl Cache {
-    /// Starts a cache, which follows the server until all its clones and streams are dropped. It is empty at first: see
-    /// [`wait_for_sync`](Self::wait_for_sync).
+    /// Starts a cache, which follows the server until all its clones and streams are dropped. It is empty at
+    /// first: see [`wait_for_sync`](Self::wait_for_sync).
     ///
     /// # Panics
     ///
@@ -84,8 +86,8 @@ impl Cache {
         wait_for_sync(self.problem.clone(), timeout).await
     }
 
-    /// Returns `None` while the cache follows the server, and otherwise the reason why it does not. A server that hangs
-    /// is noticed within 30 seconds.
+    /// Returns `None` while the cache follows the server, and otherwise the reason why it does not. A server
+    /// that hangs is noticed within 30 seconds.
     pub fn stale(&self) -> Option<Error> {
         stale(&self.problem)
     }
@@ -95,7 +97,8 @@ impl Cache {
     ///
     /// # Errors
     ///
-    /// [`Error::HiddenFields`] names the missing fields. The index then finds nothing, because it could find a wrong pod.
+    /// [`Error::HiddenFields`] names the missing fields. The index then finds nothing, because it could find
+    /// a wrong pod.
     pub fn check_index(&self, index: Index) -> Result<(), Error> {
         self.state.read().store.check_index(index)
     }
@@ -123,10 +126,11 @@ impl Cache {
         self.state.read().store.by_container_id(id, Instant::now())
     }
 
-    /// Finds the pod that has an address, and prefers one that does not terminate. If no pod has it, finds the last one
-    /// that has released it within a minute.
+    /// Finds the pod that has an address, and prefers one that does not terminate. If no pod has it, finds
+    /// the last one that has released it within a minute.
     ///
-    /// Finds nothing if the address does not identify one pod. That is always so for pods on the host's network.
+    /// Finds nothing if the address does not identify one pod. That is always so for pods on the host's
+    /// network.
     pub fn by_ip(&self, ip: IpAddr) -> Option<Match> {
         self.state.read().store.by_ip(ip, Instant::now())
     }
@@ -154,15 +158,18 @@ impl Changes {
     ///
     /// # Errors
     ///
-    /// Returns each [refusal](Error::is_refusal). If a later attempt of the cache succeeds, the changes continue.
+    /// Returns each [refusal](Error::is_refusal). If a later attempt of the cache succeeds, the changes
+    /// continue.
     pub async fn recv(&mut self) -> Result<Change, Error> {
         poll_fn(|context| self.poll(context)).await
     }
 
-    /// Waits for the next of the initial pods, and returns `None` once the reader has had them all. It is cancel safe.
+    /// Waits for the next of the initial pods, and returns `None` once the reader has had them all. It is
+    /// cancel safe.
     ///
-    /// The initial pods are those that the cache had when the stream was created, or else those of its first sync. After
-    /// them, an agent can remove what it has stored about any other pod, and continue with [`recv`](Self::recv).
+    /// The initial pods are those that the cache had when the stream was created, or else those of its first
+    /// sync. After them, an agent can remove what it has stored about any other pod, and continue with
+    /// [`recv`](Self::recv).
     ///
     /// # Errors
     ///

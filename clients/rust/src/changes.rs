@@ -8,8 +8,8 @@ use crate::{Error, Pod, PodExt as _};
 
 /// A change of a [`Cache`](crate::Cache).
 ///
-/// Key pods by UID, not by name. A pod that was deleted by force stays until its containers have ended, so the next pod
-/// of that name can be added before the old one is deleted.
+/// Key pods by UID, not by name. A pod that was deleted by force stays until its containers have ended, so
+/// the next pod of that name can be added before the old one is deleted.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
     /// The pod is new to the reader.

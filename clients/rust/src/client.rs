@@ -37,8 +37,8 @@ pub enum Key<'a> {
     Name(&'a str, &'a str),
     /// The ID of a container or a sandbox, or a unique prefix of it.
     ContainerId(&'a str),
-    /// A process ID of the node. A pod sees these IDs only with `hostPID`. If the node is a container, eBPF programs see
-    /// other ones.
+    /// A process ID of the node. A pod sees these IDs only with `hostPID`. If the node is a container, eBPF
+    /// programs see other ones.
     Pid(u32),
     /// A path below the cgroup mount, or a line of `/proc/PID/cgroup`.
     CgroupPath(&'a str),
@@ -48,8 +48,8 @@ pub enum Key<'a> {
     Ip(IpAddr),
 }
 
-/// Calls pods-api. It connects when needed, and repeats only a lookup that was waiting, or that the rate limit has
-/// rejected. Clones share the connection.
+/// Calls pods-api. It connects when needed, and repeats only a lookup that was waiting, or that the rate
+/// limit has rejected. Clones share the connection.
 ///
 /// Calls have no time limit. Use [`tokio::time::timeout`] for one.
 #[derive(Debug, Clone)]
@@ -81,7 +81,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The server is unreachable, is the kubelet, or rejects the call, for example because several pods have the key.
+    /// The server is unreachable, is the kubelet, or rejects the call, for example because several pods have
+    /// the key.
     pub async fn lookup(&self, key: Key<'_>, wait: Duration) -> Result<Option<Match>, Error> {
         let end = Instant::now() + wait.min(LONGEST_WAIT);
         let mut was_interrupted = false;
@@ -97,7 +98,8 @@ impl Client {
         }
     }
 
-    /// Like [`Client::lookup`], but does not continue at the next server. Without a pod, returns the server's reason.
+    /// Like [`Client::lookup`], but does not continue at the next server. Without a pod, returns the server's
+    /// reason.
     pub(crate) async fn lookup_until(
         &self,
         key: Key<'_>,
@@ -137,8 +139,9 @@ impl Client {
         }
     }
 
-    /// Returns whether the kubelet's probe results for some pod do not reach pods-api. If the kubelet has no Pods API, that
-    /// happens in an outage of the API server, if the kubelet is dead or cut off, and for a static pod without a mirror pod.
+    /// Returns whether the kubelet's probe results for some pod do not reach pods-api. If the kubelet has no
+    /// Pods API, that happens in an outage of the API server, if the kubelet is dead or cut off, and for a
+    /// static pod without a mirror pod.
     ///
     /// pods-api then runs HTTP, TCP and gRPC probes itself, but other containers keep their last readiness. A
     /// [`Cache`](crate::Cache) is not stale for that reason.

@@ -19,15 +19,16 @@ pub(crate) struct Connector {
     preferred: PathBuf,
     fallback: PathBuf,
     purpose: Purpose,
-    /// Set once a server has listened on the preferred socket, so that a restart of pods-api does not move its clients
-    /// to the kubelet. It guards no other data.
+    /// Set once a server has listened on the preferred socket, so that a restart of pods-api does not move
+    /// its clients to the kubelet. It guards no other data.
     is_settled: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Watch,
-    /// Calls that the kubelet lacks. If pods-api has crashed, their error must not say that it is not installed.
+    /// Calls that the kubelet lacks. If pods-api has crashed, their error must not say that it is not
+    /// installed.
     Calls,
 }
 
@@ -48,7 +49,8 @@ impl Connector {
         }
         let falls_back = match UnixStream::connect(&self.preferred).await.map_err(|error| error.kind()) {
             Err(io::ErrorKind::NotFound) => self.fallback.exists(),
-            // The file has outlived its server. An agent that may not use the kubelet waits for the next server.
+            // The file has outlived its server. An agent that may not use the kubelet waits for the next
+            // server.
             Err(io::ErrorKind::ConnectionRefused) => {
                 self.purpose == Purpose::Watch && UnixStream::connect(&self.fallback).await.is_ok()
             }

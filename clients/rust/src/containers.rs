@@ -27,17 +27,19 @@ use crate::{Cache, Client, Container, Error, Options, Pod, cache};
 const IMAGES: &str = "spec.containers.name,spec.containers.image,spec.initContainers.name,spec.initContainers.image,\
     spec.ephemeralContainers.name,spec.ephemeralContainers.image";
 
-/// Finds containers and their pods by the keys that the kernel has. Clones share them. The methods that begin with `by`
-/// allocate nothing.
+/// Finds containers and their pods by the keys that the kernel has. Clones share them. The methods that begin
+/// with `by` allocate nothing.
 ///
-/// A cgroup ID and a container ID are found for at least a minute after the container's removal. The kernel reuses the
-/// inodes of namespaces, so these are found only while the container's first process runs, and not while the cache is stale.
+/// A cgroup ID and a container ID are found for at least a minute after the container's removal. The kernel
+/// reuses the inodes of namespaces, so these are found only while the container's first process runs, and not
+/// while the cache is stale.
 #[derive(Debug, Clone)]
 pub struct ContainerCache {
     pods: Cache,
     /// The task writes it. Readers of changes take theirs from it.
     store: Arc<RwLock<ContainerStore>>,
-    /// The task sends why the cache is stale, also after each change. It ends when the last receiver is dropped.
+    /// The task sends why the cache is stale, also after each change. It ends when the last receiver is
+    /// dropped.
     problem: watch::Receiver<Option<Error>>,
     /// The task and the resolver notify waiting events of new containers and answers.
     changed: watch::Sender<()>,
@@ -60,8 +62,8 @@ pub struct ContainerMatch {
 }
 
 impl ContainerMatch {
-    /// The container's image, as the pod's spec names it. `None` for a sandbox, and until the container has its name. The cache
-    /// adds the six fields for it to a field mask that has room for them.
+    /// The container's image, as the pod's spec names it. `None` for a sandbox, and until the container has
+    /// its name. The cache adds the six fields for it to a field mask that has room for them.
     pub fn image(&self) -> Option<&str> {
         let name = Some(&*self.container.as_ref()?.name);
         let spec = self.pod.spec.as_ref()?;
@@ -73,9 +75,9 @@ impl ContainerMatch {
 }
 
 impl ContainerCache {
-    /// Starts a cache, which follows the server until all its clones and streams are dropped. It ignores the namespace and
-    /// the labels of the options, and their fields are those of the pods. It is empty at first: see
-    /// [`wait_for_sync`](Self::wait_for_sync).
+    /// Starts a cache, which follows the server until all its clones and streams are dropped. It ignores the
+    /// namespace and the labels of the options, and their fields are those of the pods. It is empty at first:
+    /// see [`wait_for_sync`](Self::wait_for_sync).
     ///
     /// # Panics
     ///
@@ -139,38 +141,39 @@ impl ContainerCache {
         ContainerChanges::new(self.clone())
     }
 
-    /// Finds a container by a result of `bpf_get_current_cgroup_id`. An event can arrive before its container, so a tracer
-    /// uses an [`EventQueue`] instead.
+    /// Finds a container by a result of `bpf_get_current_cgroup_id`. An event can arrive before its
+    /// container, so a tracer uses an [`EventQueue`] instead.
     pub fn by_cgroup_id(&self, id: u64) -> Option<ContainerMatch> {
         self.with_pod(self.read().by_cgroup(id)?, false)
     }
 
-    /// Finds a container by its ID, or by at least the first 12 digits. Accepts a scheme such as `containerd://`.
+    /// Finds a container by its ID, or by at least the first 12 digits. Accepts a scheme such as
+    /// `containerd://`.
     pub fn by_id(&self, id: &str) -> Option<ContainerMatch> {
         self.with_pod(self.read().by_prefix(without_scheme(id))?, false)
     }
 
     /// Finds a container by the inode number of its mount namespace.
     ///
-    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an
-    /// event that is read late can find a wrong pod. Prefer the cgroup ID.
+    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode
+    /// at once, so an event that is read late can find a wrong pod. Prefer the cgroup ID.
     pub fn by_mount_namespace(&self, inode: u64) -> Option<ContainerMatch> {
         self.by_namespace(NamespaceKind::Mount, inode)
     }
 
     /// Finds a pod by the inode number of its network namespace. That of the node finds nothing.
     ///
-    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an
-    /// event that is read late can find a wrong pod. Prefer the pod IP: see [`Cache::by_ip`].
+    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode
+    /// at once, so an event that is read late can find a wrong pod. Prefer the pod IP: see [`Cache::by_ip`].
     pub fn by_network_namespace(&self, inode: u64) -> Option<ContainerMatch> {
         self.by_namespace(NamespaceKind::Network, inode)
     }
 
-    /// Finds a container by the inode number of its PID namespace, or only the pod if containers can share it. That of the
-    /// node finds nothing.
+    /// Finds a container by the inode number of its PID namespace, or only the pod if containers can share
+    /// it. That of the node finds nothing.
     ///
-    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode at once, so an
-    /// event that is read late can find a wrong pod. Prefer the cgroup ID.
+    /// The key describes the present. A short container mostly never gets it, and the kernel reuses an inode
+    /// at once, so an event that is read late can find a wrong pod. Prefer the cgroup ID.
     pub fn by_pid_namespace(&self, inode: u64) -> Option<ContainerMatch> {
         self.by_namespace(NamespaceKind::Pid, inode)
     }

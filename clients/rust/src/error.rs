@@ -31,7 +31,8 @@ pub enum Error {
     /// The first sync of a cache has neither ended nor failed.
     #[error("the server has not sent all pods yet")]
     NotSynced,
-    /// The kubelet has restarted, and lists only static pods. The other pods probably still run, so keep them.
+    /// The kubelet has restarted, and lists only static pods. The other pods probably still run, so keep
+    /// them.
     #[error("the kubelet lists only static pods; it may not have reached the API server since its restart")]
     OnlyStaticPods,
     /// The agent's access rule hides fields that an index of the cache needs.
@@ -54,8 +55,8 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the error lasts until somebody changes the agent or the server. Examples are an invalid mask, a denial
-    /// by the access rules, and a missing permission for the socket.
+    /// Whether the error lasts until somebody changes the agent or the server. Examples are an invalid mask,
+    /// a denial by the access rules, and a missing permission for the socket.
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::Connect { cause, .. } => {
@@ -72,7 +73,8 @@ impl Error {
 }
 
 fn describe(status: &Status) -> String {
-    // A status with a source is not from the server. Its message calls each broken connection a protocol error.
+    // A status with a source is not from the server. Its message calls each broken connection a protocol
+    // error.
     match successors(status.source(), |error| (*error).source()).last() {
         Some(cause) => format!("the server has stopped answering or has closed the connection: {cause}"),
         None => format!("{} ({:?})", status.message(), status.code()),

@@ -3,7 +3,8 @@
 //! ```
 //! use pods_api_client::fake::{self, PodBuilder};
 //!
-//! let (pods, writer) = fake::cache([PodBuilder::new("shop", "web").uid("1").container("main", "c0ffee").build()]);
+//! let (pods, writer) =
+//!     fake::cache([PodBuilder::new("shop", "web").uid("1").container("main", "c0ffee").build()]);
 //! assert!(pods.by_container_id("c0ffee").is_some_and(|found| !found.is_deleted));
 //!
 //! writer.delete("1");
@@ -96,7 +97,8 @@ impl PodBuilder {
     }
 }
 
-/// Creates a cache that has synced these pods, and the writer that changes it. Each pod needs a UID of its own.
+/// Creates a cache that has synced these pods, and the writer that changes it. Each pod needs a UID of its
+/// own.
 pub fn cache(pods: impl IntoIterator<Item = Pod>) -> (Cache, Writer) {
     let (cache, writer) = Cache::without_task();
     writer.sync(pods.into_iter().map(Arc::new).collect(), &HiddenFields::default());
@@ -124,7 +126,8 @@ impl ContainerWriter {
     }
 }
 
-/// Creates a cache that has synced these containers, and the writer that changes it. It finds their pods in a [`cache`].
+/// Creates a cache that has synced these containers, and the writer that changes it. It finds their pods in a
+/// [`cache`].
 pub fn container_cache(
     pods: Cache,
     containers: impl IntoIterator<Item = Container>,

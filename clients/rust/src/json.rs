@@ -1,4 +1,5 @@
-//! Converts a pod to the JSON of the Kubernetes API. The schema provides the names, types and markers of all fields.
+//! Converts a pod to the JSON of the Kubernetes API. The schema provides the names, types and markers of all
+//! fields.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

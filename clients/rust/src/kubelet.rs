@@ -1,11 +1,12 @@
 //! Makes up for what the kubelet's watch lacks. No I/O.
 //!
-//! At the kubelet, only a sync shows which pods exist. It sends DELETED for a finished pod that it keeps, nothing when
-//! that pod leaves, and MODIFIED for a pod that was deleted by force. So such events only bring the next sync forward.
+//! At the kubelet, only a sync shows which pods exist. It sends DELETED for a finished pod that it keeps,
+//! nothing when that pod leaves, and MODIFIED for a pod that was deleted by force. So such events only bring
+//! the next sync forward.
 //!
-//! A kubelet of 1.36 answers before it has reached the API server. After a restart in an outage, it lists only static
-//! pods, and the others continue to run. So a sync without any pod of the API server removes these pods only if the
-//! kubelet has been running since the sync before.
+//! A kubelet of 1.36 answers before it has reached the API server. After a restart in an outage, it lists
+//! only static pods, and the others continue to run. So a sync without any pod of the API server removes
+//! these pods only if the kubelet has been running since the sync before.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};

@@ -1,10 +1,12 @@
 //! Gives an agent the pods of its Kubernetes node.
 //!
-//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID and address, and reports their
-//!   [`Changes`].
-//! - A [`ContainerCache`] finds the container of a kernel event, and an [`EventQueue`] does so without ever waiting.
+//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID and address, and reports
+//!   their [`Changes`].
+//! - A [`ContainerCache`] finds the container of a kernel event, and an [`EventQueue`] does so without ever
+//!   waiting.
 //! - A [`Client`] asks the server what only the server knows, such as the pod of a process.
-//! - A [`Watch`] has the events behind a cache, for an agent that needs every event or stores the pods in its own way.
+//! - A [`Watch`] has the events behind a cache, for an agent that needs every event or stores the pods in its
+//!   own way.
 //! - [`fake`] has a cache that a unit test fills and changes.
 //!
 //! ```no_run
@@ -22,18 +24,19 @@
 //!
 //! # Features
 //!
-//! [`Pod`] is generated from the protobuf schema of Kubernetes. It never gains a field, because that would break code which
-//! constructs one. For fields of a later Kubernetes, decode the bytes of the gRPC API with your own types. Two features add conversions to [`PodExt`]:
+//! [`Pod`] is generated from the protobuf schema of Kubernetes. It never gains a field, because that would
+//! break code which constructs one. For fields of a later Kubernetes, decode the bytes of the gRPC API with
+//! your own types. Two features add conversions to [`PodExt`]:
 //!
-//! - `k8s-openapi` adds `to_openapi`, which returns the `Pod` of k8s-openapi 0.29. As with kube-rs, the agent selects the
-//!   version of Kubernetes with a feature of that crate.
+//! - `k8s-openapi` adds `to_openapi`, which returns the `Pod` of k8s-openapi 0.29. As with kube-rs, the agent
+//!   selects the version of Kubernetes with a feature of that crate.
 //! - `json` adds `to_json`, which returns the JSON of the Kubernetes API.
 //!
 //! # At the kubelet
 //!
-//! On a node without pods-api, a cache uses the kubelet's own Pods API. The kubelet ignores [`Options::fields`]. Its
-//! watch misses some changes, such as new labels, so the cache reads all pods again at least every 30 seconds. The calls
-//! of a client fail with [`Error::Unsupported`].
+//! On a node without pods-api, a cache uses the kubelet's own Pods API. The kubelet ignores
+//! [`Options::fields`]. Its watch misses some changes, such as new labels, so the cache reads all pods again
+//! at least every 30 seconds. The calls of a client fail with [`Error::Unsupported`].
 
 #![forbid(unsafe_code)]
 

@@ -10,8 +10,8 @@ use crate::selector::Selector;
 const MAX_METADATA_BYTES: usize = 8 << 10;
 const MAX_PATHS: usize = 64;
 
-/// Configures a [`Cache`](crate::Cache), a [`Client`](crate::Client) or a [`Watch`](crate::Watch). The default works on
-/// a node.
+/// Configures a [`Cache`](crate::Cache), a [`Client`](crate::Client) or a [`Watch`](crate::Watch). The
+/// default works on a node.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Options {
@@ -25,15 +25,17 @@ pub struct Options {
 impl Options {
     /// Sets the path of the server's socket.
     ///
-    /// The default is the variable `PODS_API_SOCKET`, or else `/run/pods-api/pods-api.sock`. Until a server has
-    /// listened there, `/var/lib/kubelet/pods-api/pods-api.sock` is used.
+    /// The default is the variable `PODS_API_SOCKET`, or else `/run/pods-api/pods-api.sock`. Until a server
+    /// has listened there, `/var/lib/kubelet/pods-api/pods-api.sock` is used.
     pub fn socket(self, path: impl Into<PathBuf>) -> Self {
         Self { socket: Some(path.into()), ..self }
     }
 
-    /// Sets a field mask: the paths of the fields to get, such as `metadata.labels`. The default is whole pods.
+    /// Sets a field mask: the paths of the fields to get, such as `metadata.labels`. The default is whole
+    /// pods.
     ///
-    /// Name, namespace and UID are always included. A cache adds what its indexes need, which leaves room for 45 paths.
+    /// Name, namespace and UID are always included. A cache adds what its indexes need, which leaves room for
+    /// 45 paths.
     pub fn fields(self, paths: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let mask = paths.into_iter().map(Into::into).collect::<Vec<String>>().join(",");
         let mask = Some(mask).filter(|mask| !matches!(mask.trim(), "" | "*"));
@@ -45,7 +47,8 @@ impl Options {
         Self { namespace: namespace.into(), ..self }
     }
 
-    /// Restricts a cache or a watch by a label selector, such as `app=web,tier notin (db)`. A client ignores it.
+    /// Restricts a cache or a watch by a label selector, such as `app=web,tier notin (db)`. A client ignores
+    /// it.
     ///
     /// A pod that no longer matches counts as deleted.
     pub fn labels(self, selector: impl Into<String>) -> Self {

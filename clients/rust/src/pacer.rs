@@ -1,5 +1,5 @@
-//! Spaces the calls of a client after the server's rate limit has rejected one. Otherwise, all tasks would try again at the
-//! same moment, and all but one would be rejected again.
+//! Spaces the calls of a client after the server's rate limit has rejected one. Otherwise, all tasks would
+//! try again at the same moment, and all but one would be rejected again.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,7 +23,8 @@ pub(crate) struct Pacer {
 #[derive(Debug)]
 struct Pace {
     next: Instant,
-    /// The longest delay that the server has asked for, which is about the time between two calls that it allows.
+    /// The longest delay that the server has asked for, which is about the time between two calls that it
+    /// allows.
     interval: Duration,
 }
 

@@ -19,12 +19,14 @@ pub struct Match {
     pub container_name: Option<Arc<str>>,
     /// Whether the pod has left the node. `pod` is then its last state.
     pub is_deleted: bool,
-    /// Whether the key is an address that the pod no longer has, because it has finished, lost its sandbox, or left.
+    /// Whether the key is an address that the pod no longer has, because it has finished, lost its sandbox,
+    /// or left.
     pub is_address_released: bool,
 }
 
 impl Match {
-    /// Creates a match of a pod that is on the node, without a container. A test can then set the other fields.
+    /// Creates a match of a pod that is on the node, without a container. A test can then set the other
+    /// fields.
     pub fn new(pod: impl Into<Arc<Pod>>) -> Self {
         Self {
             pod: pod.into(),
@@ -49,11 +51,13 @@ pub trait PodExt: sealed::Sealed {
     /// `metadata.annotations`.
     fn annotations(&self) -> &BTreeMap<String, String>;
 
-    /// The kind and the name of what runs the pod, such as `Deployment` and `web`. A pod without a controller, and a static
-    /// pod, is its own workload. Needs the fields `metadata.ownerReferences` and `metadata.labels`.
+    /// The kind and the name of what runs the pod, such as `Deployment` and `web`. A pod without a
+    /// controller, and a static pod, is its own workload. Needs the fields `metadata.ownerReferences` and
+    /// `metadata.labels`.
     ///
-    /// It asks no server, but follows the names that controllers give, also those of Argo Rollouts and OpenShift. So it
-    /// takes every Job whose name ends with eight digits that could be a recent time for one of a CronJob.
+    /// It asks no server, but follows the names that controllers give, also those of Argo Rollouts and
+    /// OpenShift. So it takes every Job whose name ends with eight digits that could be a recent time for one
+    /// of a CronJob.
     fn workload(&self) -> (&str, &str);
 
     /// Converts the pod to the JSON of the Kubernetes API. Needs the feature `json`.
@@ -64,7 +68,8 @@ pub trait PodExt: sealed::Sealed {
 
     /// Converts the pod to the type that kube-rs uses. Needs the feature `k8s-openapi`.
     ///
-    /// This copies the whole pod, so convert it once for each change, and not for each packet or line of a log.
+    /// This copies the whole pod, so convert it once for each change, and not for each packet or line of a
+    /// log.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! Finds out which indexes the caller's access rule makes unusable.
 //!
-//! In a pod, a hidden field looks like an empty one. So the cache reads the text of its rule, which every release of
-//! pods-api returns from `WhoAmI`.
+//! In a pod, a hidden field looks like an empty one. So the cache reads the text of its rule, which every
+//! release of pods-api returns from `WhoAmI`.
 
 /// An index of a [`Cache`](crate::Cache) that needs more fields than the UID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -43,13 +43,15 @@ pub enum Event {
     Resumed,
     /// A pod is new, or has changed.
     Updated(Arc<Pod>),
-    /// A pod has left the node, or no longer matches the label selector. Rely only on its name, namespace and UID.
+    /// A pod has left the node, or no longer matches the label selector. Rely only on its name, namespace and
+    /// UID.
     Deleted(Arc<Pod>),
 }
 
 /// The events of the node's pods, also across lost connections and restarts of the server.
 ///
-/// A watch stores no pods, and reads only as fast as its owner. Most agents need a [`Cache`](crate::Cache) instead.
+/// A watch stores no pods, and reads only as fast as its owner. Most agents need a [`Cache`](crate::Cache)
+/// instead.
 #[derive(Debug)]
 #[must_use]
 pub struct Watch {
@@ -110,12 +112,14 @@ impl Watch {
         self.hidden.clone().unwrap_or_default()
     }
 
-    /// Sets whether the watch asks for the missed changes after an error, instead of a sync. The default is `true`.
+    /// Sets whether the watch asks for the missed changes after an error, instead of a sync. The default is
+    /// `true`.
     pub fn resume(self, resumes: bool) -> Self {
         Self { resumes, resume_after: 0, ..self }
     }
 
-    /// Sets whether a slow watch skips to the newest state of each pod, instead of failing. The default is `false`.
+    /// Sets whether a slow watch skips to the newest state of each pod, instead of failing. The default is
+    /// `false`.
     pub fn coalesce(self, coalesces: bool) -> Self {
         Self { coalesces, ..self }
     }
@@ -129,7 +133,8 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// The server is unreachable, or has rejected or ended the watch. The next call waits for a backoff, and connects again.
+    /// The server is unreachable, or has rejected or ended the watch. The next call waits for a backoff, and
+    /// connects again.
     pub async fn recv(&mut self) -> Result<Event, Error> {
         loop {
             let error = match self.step().await {

@@ -1,7 +1,8 @@
 //! A macro for the commit that pods-api is built from.
 //!
-//! If a build script read the commit, each new commit would compile the server's library again. With a macro, it
-//! compiles only `main.rs`. The crate git-version has such a macro, but it also runs after each change of git's index.
+//! If a build script read the commit, each new commit would compile the server's library again. With a macro,
+//! it compiles only `main.rs`. The crate git-version has such a macro, but it also runs after each change of
+//! git's index.
 
 mod checkout;
 

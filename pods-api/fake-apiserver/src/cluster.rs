@@ -51,7 +51,8 @@ pub struct Cluster {
     pub overload_spares_agents: bool,
     /// Whether `/readyz` gets 403, as from a server that has not read its roles.
     pub is_starting: bool,
-    /// The numbers of the connections that lead to a server without etcd. It answers only from its watch cache.
+    /// The numbers of the connections that lead to a server without etcd. It answers only from its watch
+    /// cache.
     pub lacks_etcd: Range<usize>,
     /// Whether those servers have dropped their watch caches, as they do when etcd has no quorum.
     pub lacks_quorum: bool,

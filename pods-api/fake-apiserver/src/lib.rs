@@ -1,8 +1,9 @@
-//! An API server for tests. It serves pods, nodes and namespaces as a real one does, in protobuf and JSON, and has the
-//! faults that a test asks for.
+//! An API server for tests. It serves pods, nodes and namespaces as a real one does, in protobuf and JSON,
+//! and has the faults that a test asks for.
 //!
-//! One handler, [`FakeApiServer::answer`], has two transports. [`FakeApiServer::connect`] speaks HTTP in memory, so that
-//! a test can pause the clock. [`FakeApiServer::listen`] speaks TLS on loopback, for the program `pods-api`.
+//! One handler, [`FakeApiServer::answer`], has two transports. [`FakeApiServer::connect`] speaks HTTP in
+//! memory, so that a test can pause the clock. [`FakeApiServer::listen`] speaks TLS on loopback, for the
+//! program `pods-api`.
 
 #![allow(clippy::unwrap_used, reason = "a failure fails the test")]
 
@@ -23,7 +24,8 @@ pub use transport::TlsListener;
 /// The node that the cluster has at first.
 pub const NODE: &str = "node-1";
 
-/// A header of each response, with the target of its request. It shows that pods-api has forwarded the request.
+/// A header of each response, with the target of its request. It shows that pods-api has forwarded the
+/// request.
 pub const TARGET_HEADER: &str = "fake-target";
 
 /// The API servers of one cluster, behind a load balancer.
@@ -42,7 +44,8 @@ struct Shared {
 }
 
 impl FakeApiServer {
-    /// Creates a cluster with the node [`NODE`] and the namespace `shop`. `encode_pod` turns a pod into protobuf.
+    /// Creates a cluster with the node [`NODE`] and the namespace `shop`. `encode_pod` turns a pod into
+    /// protobuf.
     pub fn new(encode_pod: fn(&Value) -> Vec<u8>) -> Self {
         let mut cluster = Cluster { version: 100, ..Cluster::default() };
         cluster.set_node(NODE, &["10.0.0.7"]);

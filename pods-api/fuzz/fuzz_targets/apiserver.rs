@@ -1,4 +1,5 @@
-//! Parses arbitrary bytes as responses of an API server. A watch returns the same events, however its bytes are split.
+//! Parses arbitrary bytes as responses of an API server. A watch returns the same events, however its bytes
+//! are split.
 #![no_main]
 
 use bytes::Bytes;

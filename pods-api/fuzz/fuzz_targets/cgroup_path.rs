@@ -1,4 +1,5 @@
-//! Finds the pod in arbitrary cgroup paths. A cgroup below that of a container has the same pod and container.
+//! Finds the pod in arbitrary cgroup paths. A cgroup below that of a container has the same pod and
+//! container.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

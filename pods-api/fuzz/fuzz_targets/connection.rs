@@ -1,4 +1,5 @@
-//! Performs arbitrary actions of clients on a whole server. The server uses no resources for calls that have ended.
+//! Performs arbitrary actions of clients on a whole server. The server uses no resources for calls that have
+//! ended.
 #![no_main]
 
 use std::cell::RefCell;
@@ -7,8 +8,8 @@ use libfuzzer_sys::fuzz_target;
 use pods_api::api::grpc::testing::{Node, play};
 
 thread_local! {
-    // All inputs use the same server, because creating one takes long. `play` checks that an input leaves nothing
-    // behind.
+    // All inputs use the same server, because creating one takes long. `play` checks that an input leaves
+    // nothing behind.
     static NODE: RefCell<Node> = RefCell::new(Node::default());
 }
 

@@ -1,5 +1,6 @@
-//! Sends arbitrary bytes and frames to a connection. It uses a limited amount of memory, and sends only complete
-//! frames, and none after the end of a stream. It reports the same events, however the bytes are split.
+//! Sends arbitrary bytes and frames to a connection. It uses a limited amount of memory, and sends only
+//! complete frames, and none after the end of a stream. It reports the same events, however the bytes are
+//! split.
 #![no_main]
 
 use std::collections::HashMap;
@@ -91,8 +92,8 @@ impl Reader {
     }
 }
 
-/// Passes the bytes to a connection, and handles its events. `script` decides when to respond, to reset a stream, and
-/// to consume data.
+/// Passes the bytes to a connection, and handles its events. `script` decides when to respond, to reset a
+/// stream, and to consume data.
 fn serve(bytes: &[u8], split: usize, script: &[u8]) {
     let mut now = Instant::now();
     let mut connection = Connection::server(config(), now);

@@ -1,5 +1,5 @@
-//! Decodes arbitrary manifests. The same manifest always gives the same canonical pod. Its UID, namespace and name are
-//! those in the encoded bytes.
+//! Decodes arbitrary manifests. The same manifest always gives the same canonical pod. Its UID, namespace and
+//! name are those in the encoded bytes.
 #![no_main]
 
 use std::path::Path;

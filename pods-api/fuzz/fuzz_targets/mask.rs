@@ -1,5 +1,5 @@
-//! Parses arbitrary field masks, and applies them to arbitrary bytes. The text of a mask parses to the same mask. A
-//! projection is not longer than the pod, and projecting it again does not change it.
+//! Parses arbitrary field masks, and applies them to arbitrary bytes. The text of a mask parses to the same
+//! mask. A projection is not longer than the pod, and projecting it again does not change it.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

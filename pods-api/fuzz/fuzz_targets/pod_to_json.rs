@@ -1,5 +1,5 @@
-//! Converts arbitrary bytes to JSON and YAML. The canonical form of the pod has the same JSON, and both texts encode to
-//! the same pod.
+//! Converts arbitrary bytes to JSON and YAML. The canonical form of the pod has the same JSON, and both texts
+//! encode to the same pod.
 #![no_main]
 
 use bytes::Bytes;

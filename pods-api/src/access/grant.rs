@@ -92,8 +92,8 @@ impl Grant {
         }
     }
 
-    /// Like [`Grant::require_visible`], for a field of each kind of container status. A container appears before its kind is
-    /// known.
+    /// Like [`Grant::require_visible`], for a field of each kind of container status. A container appears
+    /// before its kind is known.
     pub(crate) fn require_of_containers(&self, field: &str) -> Result<(), String> {
         let kinds = ["container", "initContainer", "ephemeralContainer"];
         self.require_visible(kinds.map(|kind| format!("status.{kind}Statuses.{field}")))

@@ -1,7 +1,7 @@
 //! Where a process runs: in a pod, outside of all pods, or unknown.
 //!
-//! The module `access` calls the trait [`Identify`], and the module `kernel`, which knows the cgroups, implements it.
-//! No I/O here.
+//! The module `access` calls the trait [`Identify`], and the module `kernel`, which knows the cgroups,
+//! implements it. No I/O here.
 
 use std::os::fd::BorrowedFd;
 
@@ -9,20 +9,20 @@ use crate::pod::{ContainerId, Pid, PodUid};
 
 /// Finds where a process runs. The module `kernel` implements it.
 pub trait Identify: std::fmt::Debug + Send + Sync {
-    /// Identifies the process `pid`, to which `pidfd` refers. If that process is still alive afterwards, the answer is
-    /// not about another process that has got the same ID.
+    /// Identifies the process `pid`, to which `pidfd` refers. If that process is still alive afterwards, the
+    /// answer is not about another process that has got the same ID.
     ///
     /// Workers call this for each connection that they accept, so it must not block.
     fn identify(&self, pid: Pid, pidfd: BorrowedFd<'_>) -> Identity;
 
-    /// Identifies the process that connected a UNIX socket and had the ID `pid`, without `/proc`. An answer is certainly
-    /// about that process. `None` says nothing about it.
+    /// Identifies the process that connected a UNIX socket and had the ID `pid`, without `/proc`. An answer
+    /// is certainly about that process. `None` says nothing about it.
     fn identify_in_kernel(&self, _socket: BorrowedFd<'_>, _pid: Pid) -> Option<Identity> {
         None
     }
 
-    /// Whether the process that connected a UNIX socket certainly still has its ID. If so, everything that was read by
-    /// this ID until now is about that process.
+    /// Whether the process that connected a UNIX socket certainly still has its ID. If so, everything that
+    /// was read by this ID until now is about that process.
     fn has_peer_its_pid(&self, _socket: BorrowedFd<'_>) -> bool {
         false
     }

@@ -1,6 +1,7 @@
 //! Identifies callers, decides what they may do, and limits how much of the server they can use.
 //!
-//! `service` and `watch` enforce the decisions and limits. Only `peer` and `process` read data from the system.
+//! `service` and `watch` enforce the decisions and limits. Only `peer` and `process` read data from the
+//! system.
 
 mod grant;
 mod identity;

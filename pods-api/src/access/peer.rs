@@ -1,18 +1,19 @@
 //! The process that opened a connection, or the pod that has identified itself by a token.
 //!
-//! The worker reads a process once, when it accepts the connection. The credentials stay those of the process that
-//! connected, even if it passes its socket to another process. The kernel can reuse a process ID. So what is
-//! read by process ID counts only if the peer still has its ID afterwards. An eBPF program proves that, or a
-//! pidfd of the peer (SO_PEERPIDFD).
+//! The worker reads a process once, when it accepts the connection. The credentials stay those of the process
+//! that connected, even if it passes its socket to another process. The kernel can reuse a process ID. So
+//! what is read by process ID counts only if the peer still has its ID afterwards. An eBPF program proves
+//! that, or a pidfd of the peer (SO_PEERPIDFD).
 //!
-//! Unsafe: rustix reads credentials into a type whose process ID cannot be 0, but the kernel reports 0 for a process of
-//! another PID namespace. And rustix supports neither SO_PEERPIDFD nor SO_PEERGROUPS. So this module reads the socket
-//! options itself.
+//! Unsafe: rustix reads credentials into a type whose process ID cannot be 0, but the kernel reports 0 for a
+//! process of another PID namespace. And rustix supports neither SO_PEERPIDFD nor SO_PEERGROUPS. So this
+//! module reads the socket options itself.
 //!
-//! Other proofs do not work. The kernel does not record when a connection was made, so a start time only helps for a
-//! process that is older than the server. `sock_diag` does not find a peer in another network namespace. A hook on
-//! `connect` needs fentry or LSM programs, which some hosts refuse. And to show that no process with this ID has ended
-//! since the listen queue was last empty, the server would need a timer, and would still refuse some callers by chance.
+//! Other proofs do not work. The kernel does not record when a connection was made, so a start time only
+//! helps for a process that is older than the server. `sock_diag` does not find a peer in another network
+//! namespace. A hook on `connect` needs fentry or LSM programs, which some hosts refuse. And to show that no
+//! process with this ID has ended since the listen queue was last empty, the server would need a timer, and
+//! would still refuse some callers by chance.
 #![allow(unsafe_code)]
 
 use std::fmt;
@@ -32,8 +33,8 @@ use crate::pod::{Pid, PodUid};
 /// The overflow user and group, which own nothing. Used for a socket without credentials.
 const OVERFLOW_ID: u32 = 65534;
 
-/// The user and the group of a caller that has neither: it uses a TCP connection. No process has this ID, and no access
-/// rule can name it.
+/// The user and the group of a caller that has neither: it uses a TCP connection. No process has this ID, and
+/// no access rule can name it.
 const NO_ID: u32 = u32::MAX;
 
 /// The most supplementary groups of a process (NGROUPS_MAX).
@@ -56,20 +57,22 @@ pub struct Peer {
     pub address: Option<SocketAddr>,
     /// Where the process runs. Unknown if the result might be about another process.
     pub identity: Identity,
-    /// The caller whose share the connection uses, if that does not follow from the other fields. Has no influence on
-    /// what the caller may do.
+    /// The caller whose share the connection uses, if that does not follow from the other fields. Has no
+    /// influence on what the caller may do.
     pub charged: Option<PeerKey>,
 }
 
 /// Identifies a caller: all connections with the same key use one share and one rate limit.
 ///
-/// No pod and no user can get more than one share and that of [`PeerKey::Unidentified`], however many programs they run
-/// and however many user IDs they have. Only root on the host has one share for each program.
+/// No pod and no user can get more than one share and that of [`PeerKey::Unidentified`], however many
+/// programs they run and however many user IDs they have. Only root on the host has one share for each
+/// program.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum PeerKey {
     /// All processes of a pod.
     Pod(PodUid),
-    /// All processes of root on the host with this executable, or with this name if the server may not read that.
+    /// All processes of root on the host with this executable, or with this name if the server may not read
+    /// that.
     RootProgram(Arc<str>),
     /// All other processes of a user on the host.
     User(u32),
@@ -78,8 +81,8 @@ pub enum PeerKey {
 }
 
 impl Peer {
-    /// Reads the peer of a connected UNIX socket. A socket without credentials is an unknown peer with the overflow
-    /// user's ID.
+    /// Reads the peer of a connected UNIX socket. A socket without credentials is an unknown peer with the
+    /// overflow user's ID.
     pub fn of(socket: BorrowedFd<'_>, identify: &dyn Identify, policy: &Policy) -> Self {
         // struct ucred is pid, uid and gid, each of 32 bits.
         let mut credentials = [0; 3];
@@ -220,8 +223,9 @@ impl fmt::Display for Peer {
     }
 }
 
-/// Finds the process that connected. Without SO_PEERPIDFD (before Linux 6.5) and without eBPF, this is certain only for
-/// a process that is older than this server: it had its process ID before any client could connect.
+/// Finds the process that connected. Without SO_PEERPIDFD (before Linux 6.5) and without eBPF, this is
+/// certain only for a process that is older than this server: it had its process ID before any client could
+/// connect.
 fn find_process(socket: BorrowedFd<'_>, pid: Pid, identify: &dyn Identify) -> Option<Process> {
     match read_pidfd(socket) {
         Ok(pidfd) => Some(Process::new(pid, pidfd)),
@@ -245,8 +249,8 @@ fn read_pidfd(socket: BorrowedFd<'_>) -> Result<OwnedFd, Errno> {
     Ok(unsafe { OwnedFd::from_raw_fd(pidfd[0].cast_signed()) })
 }
 
-/// Reads the supplementary groups that rules are about. A process can have 65,536 groups, so the connection does not
-/// keep the others.
+/// Reads the supplementary groups that rules are about. A process can have 65,536 groups, so the connection
+/// does not keep the others.
 fn read_groups(socket: BorrowedFd<'_>, policy: &Policy) -> SmallVec<[u32; 4]> {
     let mut groups = vec![0; 32];
     let mut read = read_option(socket, libc::SO_PEERGROUPS, &mut groups);
@@ -261,7 +265,8 @@ fn read_groups(socket: BorrowedFd<'_>, policy: &Policy) -> SmallVec<[u32; 4]> {
 /// Reads a socket option that consists of 32-bit numbers. Returns how many there are.
 fn read_option(socket: BorrowedFd<'_>, name: libc::c_int, values: &mut [u32]) -> Result<usize, Errno> {
     let mut length = libc::socklen_t::try_from(size_of_val(values)).expect("at most 256 KiB");
-    // SAFETY: `values` is valid for writes of `length` bytes, any bytes are valid numbers, and both outlive the call.
+    // SAFETY: `values` is valid for writes of `length` bytes, any bytes are valid numbers, and both outlive
+    // the call.
     let result = unsafe {
         libc::getsockopt(
             socket.as_raw_fd(),

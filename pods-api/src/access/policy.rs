@@ -1,9 +1,9 @@
 //! Decides what a caller may do. The first rule about the caller counts. No I/O.
 //!
-//! For a rule about pods, the server must know whether the caller runs in a pod, and a caller can prevent that. For a
-//! rule about namespaces or service accounts, it must also have received that pod. If it does not know enough, it
-//! refuses the call, and decides again for the next one. It does not try later rules, because one of them could grant
-//! more.
+//! For a rule about pods, the server must know whether the caller runs in a pod, and a caller can prevent
+//! that. For a rule about namespaces or service accounts, it must also have received that pod. If it does not
+//! know enough, it refuses the call, and decides again for the next one. It does not try later rules, because
+//! one of them could grant more.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ pub enum Decision {
     Granted(Arc<Grant>),
     /// No rule is about the caller.
     Refused,
-    /// The decision depends on this rule about pods, and the server does not know the caller's pod yet. Or it does not
-    /// know whether the caller runs in a pod, which does not change later.
+    /// The decision depends on this rule about pods, and the server does not know the caller's pod yet. Or it
+    /// does not know whether the caller runs in a pod, which does not change later.
     Undecided(Arc<Grant>),
 }
 
@@ -103,7 +103,8 @@ impl Policy {
                 (Subject::Unknown, identity) => *identity == Identity::Unknown,
                 // The other rules are about pods.
                 (_, Identity::Host) => false,
-                // The caller may run in that pod. A process can make itself unknown by exiting after it has connected.
+                // The caller may run in that pod. A process can make itself unknown by exiting after it has
+                // connected.
                 (_, Identity::Unknown) => return Decision::Undecided(rule.grant.clone()),
                 (Subject::PodUid(wanted), Identity::Pod { uid, .. }) => wanted == uid,
                 // A rule about a namespace or a service account needs the pod itself.

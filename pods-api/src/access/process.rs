@@ -41,8 +41,8 @@ impl Process {
         Self { pid, pidfd, is_certain: true }
     }
 
-    /// Finds the process that has this ID now. It is certainly the process that had the ID when it connected if
-    /// `has_peer_its_pid` returns `true` afterwards, or if it is older than this server.
+    /// Finds the process that has this ID now. It is certainly the process that had the ID when it connected
+    /// if `has_peer_its_pid` returns `true` afterwards, or if it is older than this server.
     pub(super) fn find(pid: Pid, has_peer_its_pid: impl FnOnce() -> bool) -> Option<Self> {
         Self::find_for_server(pid, has_peer_its_pid, "self")
     }
@@ -54,8 +54,8 @@ impl Process {
         Some(Self { pid, pidfd, is_certain })
     }
 
-    /// Reads what `/proc` shows about the process. `None` if it has ended by then, because another one may have its ID,
-    /// or if `/proc` belongs to another PID namespace.
+    /// Reads what `/proc` shows about the process. `None` if it has ended by then, because another one may
+    /// have its ID, or if `/proc` belongs to another PID namespace.
     pub(super) fn read(&self, identify: &dyn Identify) -> Option<ProcessInfo> {
         if !has_proc_of_this_namespace() {
             return None;
@@ -72,8 +72,8 @@ impl Process {
     }
 }
 
-/// Whether any thread of the process still runs. The pidfd becomes readable when the process ends, and the kernel does
-/// not reuse the process ID before that.
+/// Whether any thread of the process still runs. The pidfd becomes readable when the process ends, and the
+/// kernel does not reuse the process ID before that.
 pub(crate) fn is_alive(pidfd: BorrowedFd<'_>) -> bool {
     let mut ended = [PollFd::from_borrowed_fd(pidfd, PollFlags::IN)];
     matches!(poll(&mut ended, Some(&Timespec { tv_sec: 0, tv_nsec: 0 })), Ok(0))
@@ -96,8 +96,8 @@ fn name(pid: Pid) -> Option<Arc<str>> {
     Some(String::from_utf8_lossy(&line).trim_end().into())
 }
 
-/// Whether the process is in another user namespace than this server. If the server may not read the namespace, it
-/// compares the maps of user IDs.
+/// Whether the process is in another user namespace than this server. If the server may not read the
+/// namespace, it compares the maps of user IDs.
 fn has_mapped_users(pid: Pid) -> bool {
     match differs_from_server(pid, user_namespace) {
         Some(differs) => differs,

@@ -1,7 +1,7 @@
 //! Rate limits: how often each caller may call.
 //!
-//! A caller has a token bucket for each class of calls, so that an agent that lists pods too often can still check the
-//! server's health. A call takes one token, which is one atomic operation.
+//! A caller has a token bucket for each class of calls, so that an agent that lists pods too often can still
+//! check the server's health. A call takes one token, which is one atomic operation.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -27,20 +27,20 @@ pub enum RateClass {
     HttpLists,
     /// All requests of the Kubernetes API but lists and watches.
     HttpGets,
-    /// The calls that need no rule, if no rule admits the caller. Its share can also be that of admitted processes,
-    /// such as those of another user in the same pod.
+    /// The calls that need no rule, if no rule admits the caller. Its share can also be that of admitted
+    /// processes, such as those of another user in the same pod.
     Unadmitted,
 }
 
-/// Lookups a second and in a burst, unless the operator sets a rate. A tracer on a dense node looks up the 11,000 cgroups
-/// of its pods when it starts, and then 2,000 keys a second.
+/// Lookups a second and in a burst, unless the operator sets a rate. A tracer on a dense node looks up the
+/// 11,000 cgroups of its pods when it starts, and then 2,000 keys a second.
 const DEFAULT_LOOKUPS: [NonZeroU32; 2] = [NonZeroU32::new(2500).unwrap(), NonZeroU32::new(12_000).unwrap()];
 /// How many lookups a caller may make at once if the operator has set a rate.
 const LOOKUPS_AT_ONCE: NonZeroU32 = NonZeroU32::new(1000).unwrap();
 
-/// The least limits of the Kubernetes API: requests a second, and in a burst. The API server has no limit for a client,
-/// so many clients do not retry. A log shipper gets the pod of each log file when it starts, and SPIRE lists all pods
-/// twice a second for each pod that starts.
+/// The least limits of the Kubernetes API: requests a second, and in a burst. The API server has no limit for
+/// a client, so many clients do not retry. A log shipper gets the pod of each log file when it starts, and
+/// SPIRE lists all pods twice a second for each pod that starts.
 const HTTP_LISTS: [NonZeroU32; 2] = [NonZeroU32::new(250).unwrap(), NonZeroU32::new(1000).unwrap()];
 const HTTP_GETS: [NonZeroU32; 2] = [NonZeroU32::new(1000).unwrap(), NonZeroU32::new(2000).unwrap()];
 

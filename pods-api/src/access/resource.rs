@@ -7,24 +7,28 @@ use std::fmt;
 pub enum Resource {
     /// Connections of callers that a rule admits.
     Connections,
-    /// Connections beyond the caller's share. They stay open for a moment, so that the client can read the reason.
+    /// Connections beyond the caller's share. They stay open for a moment, so that the client can read the
+    /// reason.
     Rejections,
     /// Open watches.
     Watches,
-    /// Different field masks of open watches. A mask counts for the caller that used it first, as long as any watch
-    /// uses it.
+    /// Different field masks of open watches. A mask counts for the caller that used it first, as long as any
+    /// watch uses it.
     Masks,
     /// Lookup calls that wait for a pod.
     Lookups,
     /// Memory for unfinished requests and for answers that the client has not read, in bytes.
     Bytes,
-    /// Connections of callers that no rule admits, or not yet. They can ask why, and check the server's health.
+    /// Connections of callers that no rule admits, or not yet. They can ask why, and check the server's
+    /// health.
     UnadmittedConnections,
     /// As [`Resource::Bytes`], for these connections.
     UnadmittedBytes,
-    /// Those of the [`Resource::Connections`] that only a label admits. The rest is kept for callers with a rule.
+    /// Those of the [`Resource::Connections`] that only a label admits. The rest is kept for callers with a
+    /// rule.
     AgentConnections,
-    /// Forwarded requests that may never end, such as watches, followed logs and exec. They count as no connection.
+    /// Forwarded requests that may never end, such as watches, followed logs and exec. They count as no
+    /// connection.
     ForwardedStreams,
 }
 
@@ -123,7 +127,8 @@ pub struct ResourceLimits {
     pub watches: usize,
     /// [`Resource::Bytes`].
     pub bytes: usize,
-    /// How much of each limit one caller may use, in percent. Every caller may use at least one of each resource.
+    /// How much of each limit one caller may use, in percent. Every caller may use at least one of each
+    /// resource.
     pub share_percent: u8,
 }
 

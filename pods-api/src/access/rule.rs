@@ -135,8 +135,8 @@ const ENVIRONMENT: &str = "spec.containers.env,spec.containers.envFrom,\
     spec.initContainers.env,spec.initContainers.envFrom,\
     spec.ephemeralContainers.env,spec.ephemeralContainers.envFrom";
 
-/// The metadata that can have copies of the spec: the annotation of `kubectl apply`, and the managed fields. Only
-/// callers that see the whole spec may see them.
+/// The metadata that can have copies of the spec: the annotation of `kubectl apply`, and the managed fields.
+/// Only callers that see the whole spec may see them.
 const COPIES: &str =
     "metadata.annotations.`kubectl.kubernetes.io/last-applied-configuration`,metadata.managedFields";
 

@@ -1,9 +1,9 @@
 //! How much each caller uses of the server's limited resources.
 //!
-//! Each resource has a limit for all callers together, and a lower one for each caller. Code that serves a caller takes
-//! what it needs from the caller's [`Share`], and returns it by dropping the [`Taken`]. So a caller that has used up
-//! its share does not affect the others. A connection looks up the share once, under a lock. Taking and returning are
-//! atomic additions.
+//! Each resource has a limit for all callers together, and a lower one for each caller. Code that serves a
+//! caller takes what it needs from the caller's [`Share`], and returns it by dropping the [`Taken`]. So a
+//! caller that has used up its share does not affect the others. A connection looks up the share once, under
+//! a lock. Taking and returning are atomic additions.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,8 +14,8 @@ use super::rate::{CallerBuckets, RateClass, RateConfig, RateLimited, RateLimits}
 use super::resource::{Exhausted, Resource, ResourceLimits, Scope};
 use crate::util::lock;
 
-/// From this number of shares on, a new caller evicts the share of one that has no connection. Until then the shares
-/// stay, so that a caller cannot reset its rate limit by connecting again.
+/// From this number of shares on, a new caller evicts the share of one that has no connection. Until then the
+/// shares stay, so that a caller cannot reset its rate limit by connecting again.
 const MAX_REMEMBERED: usize = 4096;
 
 /// The shares of all callers.
@@ -35,8 +35,8 @@ struct KnownShares {
     uses: u64,
 }
 
-/// What all callers together use, and the limits. All accesses are relaxed, because the values are independent of each
-/// other.
+/// What all callers together use, and the limits. All accesses are relaxed, because the values are
+/// independent of each other.
 #[derive(Debug)]
 struct Totals {
     /// The limits for all callers together.
@@ -126,8 +126,8 @@ impl Default for Shares {
 }
 
 impl KnownShares {
-    /// Evicts the share that was looked up least recently, of those without a connection. The search takes about 10 µs,
-    /// but happens only for new callers while there are thousands of shares.
+    /// Evicts the share that was looked up least recently, of those without a connection. The search takes
+    /// about 10 µs, but happens only for new callers while there are thousands of shares.
     fn evict_one(&mut self) {
         // If this map has the only reference to a share, no connection uses it.
         let idle = self.shares.iter().filter(|(_, (share, _))| Arc::strong_count(share) == 1);
@@ -178,8 +178,8 @@ impl Share {
         self.buckets.take(class)
     }
 
-    /// Waits for the next turn of this caller. Each caller has one turn in each round of the runtime, so that a thousand
-    /// calls of one caller hardly delay those of others.
+    /// Waits for the next turn of this caller. Each caller has one turn in each round of the runtime, so that
+    /// a thousand calls of one caller hardly delay those of others.
     pub async fn take_turn(&self) {
         let _turn = self.turn.lock().await;
         tokio::task::yield_now().await;
@@ -192,7 +192,8 @@ impl Share {
     pub fn take(self: &Arc<Self>, resource: Resource) -> Result<Taken, Exhausted> {
         let index = resource as usize;
         let totals = &*self.totals;
-        // The caller's own limit comes first, so that a caller beyond its share does not change the common counter.
+        // The caller's own limit comes first, so that a caller beyond its share does not change the common
+        // counter.
         if !add_one(&self.held[index], totals.caller_limits[index]) {
             return Err(totals.exhaust(resource, Scope::Peer));
         }

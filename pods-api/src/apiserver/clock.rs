@@ -1,9 +1,10 @@
-//! Estimates the API server's clock from the header `Date` of its responses. Any thread can read the estimate.
+//! Estimates the API server's clock from the header `Date` of its responses. Any thread can read the
+//! estimate.
 //!
-//! Tokens and creation times are by that clock, and the node's clock can be wrong or be set at any time. So the estimate is the time of
-//! the node's boot by the API server's clock, to which [`cluster_time`] adds the time since the boot. It is global, because a
-//! process has one cluster, and each of its clients contributes. A proxy can write that header by its own
-//! clock, so the estimate can be wrong, too.
+//! Tokens and creation times are by that clock, and the node's clock can be wrong or be set at any time. So
+//! the estimate is the time of the node's boot by the API server's clock, to which [`cluster_time`] adds the
+//! time since the boot. It is global, because a process has one cluster, and each of its clients contributes.
+//! A proxy can write that header by its own clock, so the estimate can be wrong, too.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};

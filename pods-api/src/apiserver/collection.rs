@@ -17,8 +17,8 @@ use super::{
 };
 use crate::util::memory::{ListBudget, ListLimit};
 
-/// How long a watch may be silent. The API server sends a bookmark each minute, but after a restart only once an object
-/// of the resource has changed.
+/// How long a watch may be silent. The API server sends a bookmark each minute, but after a restart only once
+/// an object of the resource has changed.
 const SILENCE_LIMIT: Duration = Duration::from_secs(150);
 
 /// An object of a [`Collection`].
@@ -65,8 +65,8 @@ pub(super) struct OpenWatch {
 }
 
 impl<T: Object> Collection<T> {
-    /// Only the watch cache has an index of pods by node, so pods are listed from there. Other collections can be large,
-    /// and only etcd serves them in pages.
+    /// Only the watch cache has an index of pods by node, so pods are listed from there. Other collections
+    /// can be large, and only etcd serves them in pages.
     pub(super) fn is_listed_from_cache(&self) -> bool {
         self.resource == "pods"
     }
@@ -172,7 +172,8 @@ impl<T: Object> Collection<T> {
         Ok(object)
     }
 
-    /// Opens a watch, and reads its events up to the bookmark that ends the initial ones. They can include deletions.
+    /// Opens a watch, and reads its events up to the bookmark that ends the initial ones. They can include
+    /// deletions.
     async fn streaming_list(
         &self,
         api: &Requests,

@@ -1,12 +1,12 @@
 //! Finds the address of the API server and the credentials for it, and creates clients with them.
 //!
-//! [`Credentials::find`] runs before the process drops its capabilities, because the kubeconfig can belong to another
-//! user. Then all threads share the [`Credentials`].
+//! [`Credentials::find`] runs before the process drops its capabilities, because the kubeconfig can belong to
+//! another user. Then all threads share the [`Credentials`].
 //!
-//! This module builds the connections itself, because kube-client rejects what kubectl accepts: certificates of version
-//! 1, empty entries of `NO_PROXY`, empty fields, and missing files in `KUBECONFIG`. kube-client also keeps a plugin's
-//! token after the API server has rejected it, and hides the token of a kubeconfig from the reader of the cluster's
-//! keys. Here, an error can name the file or the proxy at fault.
+//! This module builds the connections itself, because kube-client rejects what kubectl accepts: certificates
+//! of version 1, empty entries of `NO_PROXY`, empty fields, and missing files in `KUBECONFIG`. kube-client
+//! also keeps a plugin's token after the API server has rejected it, and hides the token of a kubeconfig from
+//! the reader of the cluster's keys. Here, an error can name the file or the proxy at fault.
 
 mod client;
 mod configuration;
@@ -100,23 +100,24 @@ impl Credentials {
         Self { chosen, rejected, proxies, configuration, origin, client: None, connector: None, token: None }
     }
 
-    /// Returns the same credentials for another runtime. The copy shares the result of a plugin, but no client.
+    /// Returns the same credentials for another runtime. The copy shares the result of a plugin, but no
+    /// client.
     pub(crate) fn without_client(&self) -> Self {
         Self::new(self.chosen.clone(), Vec::new(), self.proxies.clone(), self.configuration.clone())
     }
 
-    /// Returns a client with the current credentials. Call this before each connection, because certificates and tokens
-    /// expire.
+    /// Returns a client with the current credentials. Call this before each connection, because certificates
+    /// and tokens expire.
     ///
-    /// Returns the same client until a file or the certificate changes. If a changed file cannot be read, logs
-    /// a warning and continues to use the old credentials.
+    /// Returns the same client until a file or the certificate changes. If a changed file cannot be read,
+    /// logs a warning and continues to use the old credentials.
     ///
-    /// Requires a tokio runtime, which then drives the connections. If the kubeconfig specifies a plugin, creating a
-    /// client blocks until the plugin exits.
+    /// Requires a tokio runtime, which then drives the connections. If the kubeconfig specifies a plugin,
+    /// creating a client blocks until the plugin exits.
     ///
     /// # Errors
-    /// No client can be created, for example because the key does not match the certificate or the plugin fails. The
-    /// next call tries again.
+    /// No client can be created, for example because the key does not match the certificate or the plugin
+    /// fails. The next call tries again.
     pub(crate) fn client(&mut self) -> Result<Client, CredentialsError> {
         if self.configuration.has_changed() {
             self.read_again();
@@ -135,10 +136,12 @@ impl Credentials {
         Ok(client)
     }
 
-    /// Returns a connector for the same API server that sends no credentials. It is the same until a file changes.
+    /// Returns a connector for the same API server that sends no credentials. It is the same until a file
+    /// changes.
     ///
     /// # Errors
-    /// The certificate authority cannot be used, or the server may be a proxy that has credentials of its own.
+    /// The certificate authority cannot be used, or the server may be a proxy that has credentials of its
+    /// own.
     pub(crate) fn connector(&mut self) -> Result<AnonymousConnector, CredentialsError> {
         if self.configuration.has_changed() {
             self.read_again();
@@ -173,7 +176,8 @@ impl Credentials {
         self.origin.store(Arc::new(origin));
     }
 
-    /// The token with which the last client authenticates, whether it is from the kubeconfig, a file or a plugin.
+    /// The token with which the last client authenticates, whether it is from the kubeconfig, a file or a
+    /// plugin.
     pub(crate) fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }

@@ -135,9 +135,10 @@ impl ApiServerError {
 
     /// Whether an ordinary list may succeed after a streaming list failed with this error.
     ///
-    /// Servers without streaming lists respond with 422 Invalid: those before 1.27 reject `resourceVersionMatch`, later
-    /// ones reject `sendInitialEvents` if the feature gate `WatchList` is off. With an old etcd, such as 3.4.23, the
-    /// watch begins with an ERROR event of code 500. Some proxies drop the bookmark that ends the initial events.
+    /// Servers without streaming lists respond with 422 Invalid: those before 1.27 reject
+    /// `resourceVersionMatch`, later ones reject `sendInitialEvents` if the feature gate `WatchList` is off.
+    /// With an old etcd, such as 3.4.23, the watch begins with an ERROR event of code 500. Some proxies drop
+    /// the bookmark that ends the initial events.
     pub(crate) fn suggests_ordinary_list(&self) -> bool {
         match self {
             Self::Refused { status, .. } => !matches!(status.code, 408 | 429 | 502..=504),

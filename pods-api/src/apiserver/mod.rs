@@ -1,7 +1,8 @@
 //! Talks to the API server with the credentials of pods-api.
 //!
-//! [`credentials`] creates the one client of the process, and [`Requests`] sends its requests. [`Reflector`] lists and
-//! watches a collection. [`Verdict`] and [`Health`] classify the answers, and [`HealthMonitor`] knows the current health.
+//! [`credentials`] creates the one client of the process, and [`Requests`] sends its requests. [`Reflector`]
+//! lists and watches a collection. [`Verdict`] and [`Health`] classify the answers, and [`HealthMonitor`]
+//! knows the current health.
 
 pub(crate) mod clock;
 mod collection;

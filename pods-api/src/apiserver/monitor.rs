@@ -1,7 +1,7 @@
 //! Checks the health of the API server when a request has failed or is slow.
 //!
-//! The health decides when agents get the cache, and how long RBAC decisions hold. So a caller must not be able to fake
-//! it: its request can only start a check, which is a request that no caller shapes.
+//! The health decides when agents get the cache, and how long RBAC decisions hold. So a caller must not be
+//! able to fake it: its request can only start a check, which is a request that no caller shapes.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::util::lock;
 /// A response is slow if it has not begun within this time.
 pub(crate) const SLOW_RESPONSE: Duration = Duration::from_secs(2);
 
-/// The shortest time between two checks. An overloaded API server keeps failing requests although it is ready, so the
-/// pause after each [`HealthMonitor::suspect`] doubles, up to the second time.
+/// The shortest time between two checks. An overloaded API server keeps failing requests although it is
+/// ready, so the pause after each [`HealthMonitor::suspect`] doubles, up to the second time.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 

@@ -1,5 +1,6 @@
-//! Decodes the protobuf messages of the API server: the envelope of each object, watch events, `PodList` and `Status`.
-//! The schemas are `pkg/runtime/generated.proto` and `pkg/apis/meta/v1/generated.proto` of apimachinery. No I/O.
+//! Decodes the protobuf messages of the API server: the envelope of each object, watch events, `PodList` and
+//! `Status`. The schemas are `pkg/runtime/generated.proto` and `pkg/apis/meta/v1/generated.proto` of
+//! apimachinery. No I/O.
 //!
 //! A generated decoder would copy each pod and drop fields that it does not know.
 
@@ -19,8 +20,8 @@ pub(super) fn read_event(event: &Bytes) -> Result<(&str, Bytes), MalformedRespon
     Ok((text_of(event, 1), read_object(&event.slice_ref(object))?))
 }
 
-/// Removes the envelope of an object: the magic number and `runtime.Unknown {typeMeta = 1, raw = 2, contentEncoding =
-/// 3}`.
+/// Removes the envelope of an object: the magic number and
+/// `runtime.Unknown {typeMeta = 1, raw = 2, contentEncoding = 3}`.
 pub(super) fn read_object(object: &Bytes) -> Result<Bytes, MalformedResponse> {
     let Some(unknown) = object.strip_prefix(MAGIC) else {
         return Err(MalformedResponse::new("a protobuf object without its magic number"));

@@ -96,7 +96,8 @@ impl<T: Object> Reflector<T> {
             // List. A streaming list leaves its watch open for the next call.
             (State::Connected(requests, watch), NextRequest::List(freshness)) => {
                 let (objects, version, streamed) = self.collection.list(requests, freshness).await?;
-                // An older state would restore deleted objects. It is accepted only after a request for the latest one.
+                // An older state would restore deleted objects. It is accepted only after a request for the
+                // latest one.
                 if let Freshness::NotOlderThan(known) = freshness {
                     require_newer(known, version)?;
                 }
@@ -157,18 +158,19 @@ impl<T: Object> Reflector<T> {
             (Gone(_), Watch(version)) if is_from_cache && version != self.list_version => {
                 List(Freshness::NotOlderThan(version))
             }
-            // The cache of the API server returned a version from which no watch can continue, so bypass the cache.
+            // The cache of the API server returned a version from which no watch can continue, so bypass the
+            // cache.
             (Gone(_) | OlderVersion { .. }, _) => List(Freshness::Latest),
-            // Either the connection is dead, or the cluster was restored from a backup. After a restore, the watch waits
-            // for a version that the cluster reaches only much later.
+            // Either the connection is dead, or the cluster was restored from a backup. After a restore, the
+            // watch waits for a version that the cluster reaches only much later.
             (Silent(_), Watch(version)) if is_from_cache => List(Freshness::NotOlderThan(version)),
             (Silent(_), Watch(version)) => CheckedWatch(version),
             (_, unchanged) => unchanged,
         }
     }
 
-    /// Continues with a list, because the owner has dropped its objects, or the cluster may be another one. Ends an open
-    /// watch.
+    /// Continues with a list, because the owner has dropped its objects, or the cluster may be another one.
+    /// Ends an open watch.
     pub(crate) fn list_again(&mut self) {
         if let State::Watching(..) = self.state {
             self.state = State::Waiting(Instant::now());

@@ -35,10 +35,12 @@ const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Node names consist of letters, digits, `-` and `.`, which need no escaping.
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
-/// Returns a client or a connector for the current files. A client must not retry requests, because that hides errors.
+/// Returns a client or a connector for the current files. A client must not retry requests, because that
+/// hides errors.
 pub(crate) type Connect<T> = Arc<dyn Fn() -> BoxFuture<'static, Result<T, ConnectError>> + Send + Sync>;
 
-/// Sends requests with the credentials of pods-api. No part of a request may come from a caller that is not verified.
+/// Sends requests with the credentials of pods-api. No part of a request may come from a caller that is not
+/// verified.
 #[derive(Clone)]
 pub(crate) struct Requests(Client);
 
@@ -77,8 +79,8 @@ impl Requests {
         self.get(target, ACCEPT_JSON, action).await?.read_to_end(limit).await
     }
 
-    /// Requests `target`, a path with its query. If the permission is missing, the error contains `action`, such as
-    /// "list pods".
+    /// Requests `target`, a path with its query. If the permission is missing, the error contains `action`,
+    /// such as "list pods".
     pub(crate) async fn get(
         &self,
         target: &str,

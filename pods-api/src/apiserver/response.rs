@@ -1,4 +1,5 @@
-//! Decodes watch events, lists and errors from the API server, in protobuf and JSON. Objects keep their encoding. No I/O.
+//! Decodes watch events, lists and errors from the API server, in protobuf and JSON. Objects keep their
+//! encoding. No I/O.
 
 use std::borrow::Cow;
 
@@ -127,8 +128,8 @@ pub struct ApiStatus {
 }
 
 impl ApiStatus {
-    /// Whether the API server no longer has the requested version, or does not have it yet. The client then needs a new
-    /// list.
+    /// Whether the API server no longer has the requested version, or does not have it yet. The client then
+    /// needs a new list.
     pub fn is_gone(&self) -> bool {
         self.code == 410
             || matches!(&*self.reason, "Expired" | "Gone")
@@ -183,7 +184,8 @@ pub(crate) fn read_page(media_type: MediaType, body: &Bytes) -> Result<ListPage,
     })
 }
 
-/// Decodes the body of an error response. Returns `None` if it is not a `Status`, for example because a proxy sent it.
+/// Decodes the body of an error response. Returns `None` if it is not a `Status`, for example because a proxy
+/// sent it.
 pub fn read_status(media_type: MediaType, body: &Bytes) -> Option<ApiStatus> {
     match media_type {
         MediaType::Protobuf => Some(protobuf::read_status(&protobuf::read_object(body).ok()?)),

@@ -12,8 +12,8 @@ const MAX_DELAY: Duration = Duration::from_secs(30);
 /// After a watch that was open for this long, the delays begin at the first one again.
 const HEALTHY_AFTER: Duration = Duration::from_secs(120);
 
-/// The longest delay while the API server cannot be reached, before its random part. Such attempts put no load on the
-/// API server, and pods are out of date until the next one.
+/// The longest delay while the API server cannot be reached, before its random part. Such attempts put no
+/// load on the API server, and pods are out of date until the next one.
 const MAX_UNREACHABLE_DELAY: Duration = Duration::from_secs(5);
 
 /// Delays that double with each failure.
@@ -45,12 +45,12 @@ impl Backoff {
 }
 
 impl RetryDelay {
-    /// Returns the delay after a connection whose watch was open for `open_for`. `retry_after` is the delay that the
-    /// server requested.
+    /// Returns the delay after a connection whose watch was open for `open_for`. `retry_after` is the delay
+    /// that the server requested.
     ///
-    /// A watch that ended normally is reopened immediately, unless it was open for less than the first delay: repeating
-    /// that without a delay would overload the server. A version that has expired causes an immediate list, but only once
-    /// in a row.
+    /// A watch that ended normally is reopened immediately, unless it was open for less than the first delay:
+    /// repeating that without a delay would overload the server. A version that has expired causes an
+    /// immediate list, but only once in a row.
     pub(super) fn next(
         &mut self,
         reason: RestartReason,

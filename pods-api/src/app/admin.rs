@@ -1,7 +1,8 @@
-//! The admin listener: /metrics, /healthz, /readyz and /status. It needs no credentials, and names moved agents, their
-//! service accounts, and pods and manifests that have problems.
+//! The admin listener: /metrics, /healthz, /readyz and /status. It needs no credentials, and names moved
+//! agents, their service accounts, and pods and manifests that have problems.
 //!
-//! Has its own thread, because every user of the machine can connect, and must not delay the calls of clients.
+//! Has its own thread, because every user of the machine can connect, and must not delay the calls of
+//! clients.
 
 mod connections;
 mod metrics_text;
@@ -28,7 +29,8 @@ use tokio::sync::Notify;
 use crate::service::{CheckState, ReadinessCheck, ReportStatus};
 use crate::util::supervisor::spawn_thread;
 
-/// The most connections at the same time. The clients are probes, Prometheus and people, so there are only a few.
+/// The most connections at the same time. The clients are probes, Prometheus and people, so there are only a
+/// few.
 pub(crate) const MAX_CONNECTIONS: usize = 128;
 
 /// The longest time that a connection can be open. A scrape takes milliseconds.
@@ -38,7 +40,8 @@ const LIFETIME: Duration = Duration::from_secs(10);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A new server that wants the same port has it within this time. Three liveness probes of the chart take longer.
+/// A new server that wants the same port has it within this time. Three liveness probes of the chart take
+/// longer.
 const SUCCESSOR_BIND_TIME: Duration = Duration::from_secs(3);
 
 /// The answer of `/`.
@@ -51,8 +54,8 @@ struct Admin {
     status: Arc<dyn ReportStatus>,
 }
 
-/// The thread that serves the admin listener from [`AdminThread::accept`] on. It ends with the process, or after
-/// [`AdminThread::stop_accepting`].
+/// The thread that serves the admin listener from [`AdminThread::accept`] on. It ends with the process, or
+/// after [`AdminThread::stop_accepting`].
 #[derive(Debug)]
 pub(super) struct AdminThread {
     start: Arc<Notify>,
@@ -122,8 +125,8 @@ pub(super) async fn serve(port: &Port, metrics: Arc<Registry>, status: Arc<dyn R
     connections::serve(port.listener().await, router, MAX_CONNECTIONS, LIFETIME).await;
 }
 
-/// Answers the probes of a pod whose server has handed over, if the new server has another admin port. Otherwise, the
-/// kubelet would restart the old server, which would take the sockets back.
+/// Answers the probes of a pod whose server has handed over, if the new server has another admin port.
+/// Otherwise, the kubelet would restart the old server, which would take the sockets back.
 pub(super) async fn answer_probes_if_unserved(address: Option<SocketAddr>) {
     let Some(address) = address else { return };
     let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();

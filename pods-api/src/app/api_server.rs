@@ -27,19 +27,20 @@ const READ_TIMEOUT: Duration = Duration::from_secs(70);
 /// plugin.
 const CONNECTOR_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The address of the API server in the current credentials. `None` without credentials. It is written with each new
-/// client, and the admin listener reads it.
+/// The address of the API server in the current credentials. `None` without credentials. It is written with
+/// each new client, and the admin listener reads it.
 pub(super) type ApiServerAddress = Arc<ArcCell<Option<String>>>;
 
-/// Connects to the API server. If there are no credentials yet, each attempt searches for them again: a node can join
-/// its cluster after this server has started.
+/// Connects to the API server. If there are no credentials yet, each attempt searches for them again: a node
+/// can join its cluster after this server has started.
 pub(super) struct ApiServerAccess {
     discovery: Discovery,
     /// Locked on threads for blocking calls, also while a credential plugin runs.
     credentials: Mutex<Result<Credentials, CredentialsError>>,
     /// The last connector without credentials. The thread `credentials` writes it, and `http` reads it.
     last_connector: Mutex<Option<AnonymousConnector>>,
-    /// Drives the connection, so that the pods do not wait for the thread `http`. Without it, the first caller does.
+    /// Drives the connection, so that the pods do not wait for the thread `http`. Without it, the first
+    /// caller does.
     pub(super) runtime: OnceLock<Handle>,
     pub(super) address: ApiServerAddress,
     /// See [`Credentials::authorities`]. It is written with each new client, and the source reads it.
@@ -47,9 +48,9 @@ pub(super) struct ApiServerAccess {
 }
 
 impl ApiServerAccess {
-    /// Searches for credentials. Call this before the process drops its capabilities. It is an error if the user
-    /// named them and they cannot be used, or if the user named the API server as a source and there are none. With
-    /// saved pods it is not: the server serves these, and searches again.
+    /// Searches for credentials. Call this before the process drops its capabilities. It is an error if the
+    /// user named them and they cannot be used, or if the user named the API server as a source and there are
+    /// none. With saved pods it is not: the server serves these, and searches again.
     pub(super) fn find(config: &Config) -> Result<Arc<Self>, AppError> {
         let discovery = Discovery::new(config.kubeconfig.clone());
         let has_saved_pods = config.sources.contains(&SourceId::ApiServer)

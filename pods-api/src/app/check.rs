@@ -57,7 +57,8 @@ pub(super) fn report(config: &Config) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Returns the flags, with their values, that name a file, an address or a cgroup that this machine does not have.
+/// Returns the flags, with their values, that name a file, an address or a cgroup that this machine does not
+/// have.
 fn missing(config: &Config) -> Vec<String> {
     let tls = config.kubernetes_tls.as_ref();
     let cri_socket = match config.cri.as_deref() {

@@ -1,4 +1,5 @@
-//! Serves gRPC clients, on the server's own socket and on that of the kubelet, and clients of the Kubernetes API.
+//! Serves gRPC clients, on the server's own socket and on that of the kubelet, and clients of the Kubernetes
+//! API.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -28,8 +29,8 @@ use crate::watch::Hub;
 /// How long calls may take to end after a stop signal.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For how much of that time a lookup may still wait for its pod. It does not end at once, because the pods stay current,
-/// and not every client repeats a call.
+/// For how much of that time a lookup may still wait for its pod. It does not end at once, because the pods
+/// stay current, and not every client repeats a call.
 const LOOKUP_DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// For how long before a handover each response of the Kubernetes API closes its connection.
@@ -163,8 +164,8 @@ impl ClientServer {
         sockets
     }
 
-    /// Lets busy clients of the Kubernetes API give up their connections. HTTP/1.1 has no GOAWAY: if the server closed
-    /// a connection between two requests, the second one could be on its way already.
+    /// Lets busy clients of the Kubernetes API give up their connections. HTTP/1.1 has no GOAWAY: if the
+    /// server closed a connection between two requests, the second one could be on its way already.
     pub(super) async fn announce_end(&self) {
         if let Some(kubernetes) = &self.kubernetes {
             kubernetes.server.set_ending(true);
@@ -186,8 +187,8 @@ impl ClientServer {
         }
     }
 
-    /// Returns when no thread accepts connections any more. Removes the files of the sockets, except for those with
-    /// these names, which another process has.
+    /// Returns when no thread accepts connections any more. Removes the files of the sockets, except for
+    /// those with these names, which another process has.
     pub(super) fn stop_accepting(&self, passed_on: &[String]) {
         self.visit_listeners(|listener| {
             if passed_on.contains(&listener.name()) {
@@ -223,8 +224,8 @@ impl ClientServer {
         threads
     }
 
-    /// Ends the watches, and waits for other calls to end. Call this after [`ClientServer::stop_accepting`], so that
-    /// clients open their next watch on a new connection.
+    /// Ends the watches, and waits for other calls to end. Call this after [`ClientServer::stop_accepting`],
+    /// so that clients open their next watch on a new connection.
     pub(super) async fn finish(self, hub: &Hub) -> ShutdownOutcome {
         hub.close();
         let mut drained = std::pin::pin!(Blocking::Other.run(move || {

@@ -1,8 +1,8 @@
 //! How long the threads that answer clients have waited for a CPU, from the scheduler's statistics.
 //!
-//! The clock of a call starts when its thread runs. So on a saturated node, the server's own latencies omit most of what a client
-//! sees. The control thread reads the statistics once a minute, and the threads that report the status compare them
-//! with the current ones.
+//! The clock of a call starts when its thread runs. So on a saturated node, the server's own latencies omit
+//! most of what a client sees. The control thread reads the statistics once a minute, and the threads that
+//! report the status compare them with the current ones.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -17,8 +17,9 @@ const READING_INTERVAL: Duration = Duration::from_secs(60);
 /// The advice covers the time since the oldest of these readings, so that an earlier rest does not hide a
 /// saturation, and an earlier saturation is forgotten.
 const KEPT_READINGS: usize = 5;
-/// The advice needs this multiple of the CPU time. On an idle node, a thread waits about as long as it runs, mostly for the
-/// client that it has just woken. With a request of 50m on a saturated node, it waits about 15 times as long.
+/// The advice needs this multiple of the CPU time. On an idle node, a thread waits about as long as it runs,
+/// mostly for the client that it has just woken. With a request of 50m on a saturated node, it waits about 15
+/// times as long.
 const MIN_WAIT_FACTOR: u32 = 5;
 /// Less waiting is not worth the advice.
 const MIN_WAIT: Duration = Duration::from_millis(200);
@@ -32,7 +33,8 @@ pub(super) struct CpuWait {
     names: Vec<String>,
     /// The file `schedstat` of each thread, once all have their names.
     files: OnceLock<Vec<PathBuf>>,
-    /// The last readings, the oldest first. Locked by the control thread, and by each that reports the status.
+    /// The last readings, the oldest first. Locked by the control thread, and by each that reports the
+    /// status.
     earlier: Mutex<VecDeque<Reading>>,
 }
 

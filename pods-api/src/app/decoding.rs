@@ -4,7 +4,8 @@ use crate::pod::{StoreStats, Undecodable};
 use crate::service::{CheckState, ReadinessCheck};
 use crate::source::cri::RuntimeStatus;
 
-/// Returns the check, which is degraded while pods are affected. `None` if nothing has failed since the start.
+/// Returns the check, which is degraded while pods are affected. `None` if nothing has failed since the
+/// start.
 pub(super) fn check(store: &StoreStats, runtime: Option<&RuntimeStatus>) -> Option<ReadinessCheck> {
     let total = total(store, runtime);
     if total == 0 {

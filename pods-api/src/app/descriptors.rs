@@ -1,5 +1,5 @@
-//! The limit of open files (RLIMIT_NOFILE). Clients must not use up the file descriptors that the server needs to read
-//! manifests and to connect to its sources.
+//! The limit of open files (RLIMIT_NOFILE). Clients must not use up the file descriptors that the server
+//! needs to read manifests and to connect to its sources.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -9,10 +9,12 @@ use crate::app::admin;
 use crate::config::Config;
 use crate::net::transport::MAX_UNREAD_SOCKETS;
 
-/// File descriptors for the server itself, which uses about 60, and for 64 connections that it is about to reject.
+/// File descriptors for the server itself, which uses about 60, and for 64 connections that it is about to
+/// reject.
 const OWN: u64 = 128;
 
-/// Raises the limit as far as possible. Returns shares with the configured limits, or with lower ones that fit into it.
+/// Raises the limit as far as possible. Returns shares with the configured limits, or with lower ones that
+/// fit into it.
 pub(crate) fn make_room(config: &Config) -> Shares {
     let limit = raise_limit();
     let room = room(limit, config.workers.get());
@@ -48,7 +50,8 @@ fn raise_limit() -> Option<u64> {
     }
 }
 
-/// Divides descriptors between connections and forwarded streams. Each can need a second one, to the API server.
+/// Divides descriptors between connections and forwarded streams. Each can need a second one, to the API
+/// server.
 fn divide(room: usize, wanted: usize) -> (usize, usize) {
     let connections = wanted.min(room / 3).max(1);
     (connections, (room / 2).saturating_sub(connections).max(1))

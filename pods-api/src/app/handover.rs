@@ -1,5 +1,5 @@
-//! Passes the listening sockets from a running server to a new one, so that no client is refused. Runs on the control
-//! thread.
+//! Passes the listening sockets from a running server to a new one, so that no client is refused. Runs on the
+//! control thread.
 //!
 //! The servers talk over a UNIX socket in the state directory, which clients do not mount:
 //!
@@ -10,25 +10,26 @@
 //! | Checks that it can serve, and sends `Take` | Stops saving and accepting, and answers `Released` |
 //! | Accepts connections | Finishes its calls, and waits for a stop signal |
 //!
-//! Until `Take`, the running server goes on if anything fails. The two never accept at the same time, because clients
-//! would then see revisions go back. In between, clients wait in the queues of the sockets.
+//! Until `Take`, the running server goes on if anything fails. The two never accept at the same time, because
+//! clients would then see revisions go back. In between, clients wait in the queues of the sockets.
 //!
 //! The handover has these rules:
 //!
-//! - A new server with wrong credentials is ready with the saved pods. So the running one refuses while a source works
-//!   for it, but not for the new one.
-//! - The new server has higher revisions, because it started later. If a third one has served in between, the new one
-//!   exits, and its next start has higher ones.
-//! - A connection that was just accepted may send its first request within 3 s. Many clients do not retry a call whose
-//!   connection closes at once.
-//! - HTTP/1.1 has no GOAWAY. So for half a second before the handover, and for every watch, the response says that the
-//!   connection closes. Watches end half a second later, so that their clients do not try an idle connection at the
-//!   moment when it closes. A client that has paused for longer, and sends a request just then, must repeat it.
-//! - Before Linux 6.5, a server without eBPF that has access rules for pods closes the connections that wait at that moment,
-//!   because it cannot prove who opened them.
-//! - Afterwards, the old server idles and counts as ready. If it exited, the kubelet would start it again, and it would
-//!   take the sockets back. If it failed its probe, a rollback to its version would wait for ever. It exits once no
-//!   server is left.
+//! - A new server with wrong credentials is ready with the saved pods. So the running one refuses while a
+//!   source works for it, but not for the new one.
+//! - The new server has higher revisions, because it started later. If a third one has served in between, the
+//!   new one exits, and its next start has higher ones.
+//! - A connection that was just accepted may send its first request within 3 s. Many clients do not retry a
+//!   call whose connection closes at once.
+//! - HTTP/1.1 has no GOAWAY. So for half a second before the handover, and for every watch, the response says
+//!   that the connection closes. Watches end half a second later, so that their clients do not try an idle
+//!   connection at the moment when it closes. A client that has paused for longer, and sends a request just
+//!   then, must repeat it.
+//! - Before Linux 6.5, a server without eBPF that has access rules for pods closes the connections that wait
+//!   at that moment, because it cannot prove who opened them.
+//! - Afterwards, the old server idles and counts as ready. If it exited, the kubelet would start it again,
+//!   and it would take the sockets back. If it failed its probe, a rollback to its version would wait for
+//!   ever. It exits once no server is left.
 
 pub(super) mod incoming;
 mod message;
@@ -39,7 +40,8 @@ use std::path::PathBuf;
 use crate::config::Config;
 use crate::service::{CheckState, ServerStatus};
 
-/// The socket of the handover. `None` without a state directory, or if clients mount a directory that contains it.
+/// The socket of the handover. `None` without a state directory, or if clients mount a directory that
+/// contains it.
 pub(super) fn socket_path(config: &Config) -> Option<PathBuf> {
     let state = config.state_directory.as_ref()?;
     let real = |path: &std::path::Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());

@@ -19,8 +19,8 @@ impl Health {
         health
     }
 
-    /// Reports that clients can connect. This completes the start for systemd. The boot waits for it, so it must not
-    /// depend on an API server or a container runtime that is down.
+    /// Reports that clients can connect. This completes the start for systemd. The boot waits for it, so it
+    /// must not depend on an API server or a container runtime that is down.
     pub(super) fn report_listening(&self) {
         notify_systemd(&[
             NotifyState::Ready,

@@ -1,9 +1,9 @@
 //! The second socket, at the path where a kubelet serves the Pods API (Kubernetes 1.37). Runs on the
 //! control thread, once a second.
 //!
-//! A kubelet has priority. It takes the path by renaming its socket over ours, and leaves its socket behind when it
-//! stops. So the server binds the path only if no other server has used it for [`GRACE`]: a kubelet that restarts finds
-//! its path as it left it. If the server cannot serve this path, it continues without it.
+//! A kubelet has priority. It takes the path by renaming its socket over ours, and leaves its socket behind
+//! when it stops. So the server binds the path only if no other server has used it for [`GRACE`]: a kubelet
+//! that restarts finds its path as it left it. If the server cannot serve this path, it continues without it.
 
 use std::fmt;
 use std::os::fd::OwnedFd;
@@ -20,8 +20,8 @@ use crate::net::transport::{Listener, ListenerConfig, OtherServer, Reactor, Sock
 use crate::util::causes::with_causes;
 use crate::util::lock;
 
-/// How long the path must be without another server before pods-api binds it. A kubelet restarts within seconds. After
-/// a failure to bind, the server retries after the same time.
+/// How long the path must be without another server before pods-api binds it. A kubelet restarts within
+/// seconds. After a failure to bind, the server retries after the same time.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// The second socket and the state of its path. The checks and `/readyz` share it.
@@ -72,7 +72,8 @@ impl KubeletSocket {
         Self(config.map(|config| Mutex::new(KubeletPath::new(config))))
     }
 
-    /// Binds the path or leaves it to another server, and updates the sockets on which `reactor` accepts connections.
+    /// Binds the path or leaves it to another server, and updates the sockets on which `reactor` accepts
+    /// connections.
     pub(super) fn check(&self, reactor: &Reactor) {
         let Some(path) = &self.0 else { return };
         let change = lock(path).check(Instant::now());
@@ -109,8 +110,9 @@ impl KubeletSocket {
 
     /// Whether the path cannot be served because it has become read-only.
     ///
-    /// systemd makes only the socket's directory writable, with a mount at the start of the service. That mount is missing
-    /// after `kubeadm reset` has deleted the directory, and if the kubelet was installed later.
+    /// systemd makes only the socket's directory writable, with a mount at the start of the service. That
+    /// mount is missing after `kubeadm reset` has deleted the directory, and if the kubelet was installed
+    /// later.
     pub(super) fn has_become_read_only(&self) -> bool {
         let Some(path) = &self.0 else { return false };
         let path = lock(path);
@@ -212,7 +214,8 @@ impl KubeletPath {
         }
     }
 
-    /// Logs a new state. Ignores other details of the same state: those of a busy kubelet can be unknown for a moment.
+    /// Logs a new state. Ignores other details of the same state: those of a busy kubelet can be unknown for
+    /// a moment.
     fn log(&self, new: &PathState) {
         let is_same = match (new, &self.state) {
             (PathState::Failed(error), PathState::Failed(previous)) => error == previous,
@@ -251,8 +254,9 @@ impl fmt::Display for PathState {
     }
 }
 
-/// Returns the file at `path` if a stream socket is bound to it. This does not wake the server, as a connection would:
-/// the kernel refuses a socket of another type, with an error that it gives only while the server has its socket.
+/// Returns the file at `path` if a stream socket is bound to it. This does not wake the server, as a
+/// connection would: the kernel refuses a socket of another type, with an error that it gives only while the
+/// server has its socket.
 fn bound_socket(path: &Path) -> Option<SocketFile> {
     let file = std::fs::symlink_metadata(path).ok()?;
     let error = UnixDatagram::unbound().ok()?.connect(path).err()?;

@@ -35,8 +35,8 @@ pub(super) struct TcpAddresses {
     proxy: Option<Arc<AgentProxy>>,
 }
 
-/// Prepares the TCP addresses. Reads keys and credentials that can belong to other users, so this runs before the
-/// process drops its capabilities.
+/// Prepares the TCP addresses. Reads keys and credentials that can belong to other users, so this runs before
+/// the process drops its capabilities.
 pub(super) fn addresses(config: &Config, node: &LocalNode) -> Result<TcpAddresses, AppError> {
     let mut addresses = TcpAddresses::default();
     if let Some(socket) = &config.kubernetes_socket

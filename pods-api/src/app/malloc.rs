@@ -1,7 +1,7 @@
 //! Makes the allocator of glibc return memory to the kernel. Does nothing with another C library.
 //!
-//! glibc keeps the free pages between allocations. Even so, mimalloc and jemalloc have a much larger heap with their
-//! default settings, and save little CPU time.
+//! glibc keeps the free pages between allocations. Even so, mimalloc and jemalloc have a much larger heap
+//! with their default settings, and save little CPU time.
 
 #![allow(unsafe_code, reason = "the C library has the only interface")]
 
@@ -13,14 +13,15 @@ const CHECKS_PER_LOOK: u32 = 10;
 /// With fewer new pages than this, there is too little free memory to search for.
 const MIN_NEW_PAGES: u64 = 256;
 
-/// Sets from which size on the allocator returns memory at once. Call this before any other thread starts. Smaller
-/// allocations are reused, because new memory costs more time.
+/// Sets from which size on the allocator returns memory at once. Call this before any other thread starts.
+/// Smaller allocations are reused, because new memory costs more time.
 ///
-/// By default, glibc raises this size to that of the largest freed allocation. After it has read a list of all pods,
-/// the server would then keep such an amount of free memory. With 500 pods, this is a quarter of its memory.
+/// By default, glibc raises this size to that of the largest freed allocation. After it has read a list of
+/// all pods, the server would then keep such an amount of free memory. With 500 pods, this is a quarter of
+/// its memory.
 ///
-/// The free end of a heap can hold the buffers for one part of a list. With the default of 128 KiB, glibc would return
-/// them after each part.
+/// The free end of a heap can hold the buffers for one part of a list. With the default of 128 KiB, glibc
+/// would return them after each part.
 pub(super) fn return_large_allocations() {
     #[cfg(target_env = "gnu")]
     for (parameter, bytes) in [(libc::M_MMAP_THRESHOLD, 1 << 20), (libc::M_TRIM_THRESHOLD, 384 << 10)] {
@@ -30,8 +31,8 @@ pub(super) fn return_large_allocations() {
     }
 }
 
-/// Returns the free pages between allocations, which glibc would keep for ever. A start leaves many, and so does each
-/// list of a source.
+/// Returns the free pages between allocations, which glibc would keep for ever. A start leaves many, and so
+/// does each list of a source.
 #[derive(Debug, Default)]
 pub(super) struct FreeMemory {
     checks: u32,

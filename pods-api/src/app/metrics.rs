@@ -1,7 +1,7 @@
 //! Names and help texts of all metrics, by module.
 //!
-//! Each module keeps its own plain counters, and a scrape reads them. So no value is stored twice, and no other module
-//! depends on the exposition format.
+//! Each module keeps its own plain counters, and a scrape reads them. So no value is stored twice, and no
+//! other module depends on the exposition format.
 
 mod kernel;
 mod pods;

@@ -143,11 +143,11 @@ impl LocalNode {
         self.api_server.as_ref().is_some_and(|access| access.credentials().is_ok())
     }
 
-    /// The sources that must have been read before the server answers calls: those of `--require`, or all that are in
-    /// use.
+    /// The sources that must have been read before the server answers calls: those of `--require`, or all
+    /// that are in use.
     ///
-    /// The API server is in use if there are credentials or saved pods. The kubelet has the same pods as the API server, so it
-    /// is required only if the API server is not used.
+    /// The API server is in use if there are credentials or saved pods. The kubelet has the same pods as the
+    /// API server, so it is required only if the API server is not used.
     pub(super) fn required_sources(&self, config: &Config) -> BTreeSet<SourceId> {
         if let Some(required) = &config.require {
             return required.clone();
@@ -181,7 +181,8 @@ impl LocalNode {
 fn name_in_credentials(config: &Config, api_server: Option<&ApiServerAccess>) -> Option<NodeName> {
     match api_server {
         Some(access) => access.credentials().as_ref().ok()?.node_name().cloned(),
-        // The names of static pods end with that of the node, so a server without the API server needs it, too.
+        // The names of static pods end with that of the node, so a server without the API server needs it,
+        // too.
         None if config.node_name.is_none() => {
             let credentials = Credentials::find(&Discovery::new(config.kubeconfig.clone())).ok()?;
             credentials.node_name().cloned()

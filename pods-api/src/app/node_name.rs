@@ -1,8 +1,8 @@
 //! Finds the name of this node without `--node-name`, and saves it for the next start.
 //!
-//! The name is that in the kubelet's certificate, else the saved one, else the one that the API server has for the
-//! credentials, else the host name. Static pods and saved pods depend on it, so it cannot change while the server
-//! runs. If it turns out to be wrong later, the server must restart.
+//! The name is that in the kubelet's certificate, else the saved one, else the one that the API server has
+//! for the credentials, else the host name. Static pods and saved pods depend on it, so it cannot change
+//! while the server runs. If it turns out to be wrong later, the server must restart.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -18,8 +18,8 @@ use crate::pod::NodeName;
 use crate::state::{load_node_name, save_node_name};
 use crate::util::blocking::Blocking;
 
-/// The node's real name, once the server should end so that systemd starts it again. Set by the source of the API
-/// server, and read by the control thread.
+/// The node's real name, once the server should end so that systemd starts it again. Set by the source of the
+/// API server, and read by the control thread.
 pub(super) type CorrectedName = Arc<OnceLock<NodeName>>;
 
 /// Where the name is saved.

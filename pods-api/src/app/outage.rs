@@ -1,6 +1,7 @@
 //! The check `readiness`: whether the readiness of containers is current.
 //!
-//! The libraries report that readiness can be outdated while this check is degraded, or while no source has the kubelet's reports.
+//! The libraries report that readiness can be outdated while this check is degraded, or while no source has
+//! the kubelet's reports.
 
 use crate::pod::Snapshot;
 use crate::pod::outage::{MissingReport, OutageReport};

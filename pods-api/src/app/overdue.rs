@@ -1,4 +1,5 @@
-//! Finds the parts of the server that hang. A hang has no error, so these checks look at the age of the last success.
+//! Finds the parts of the server that hang. A hang has no error, so these checks look at the age of the last
+//! success.
 
 use std::time::{Duration, Instant};
 

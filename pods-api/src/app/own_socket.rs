@@ -36,7 +36,8 @@ impl OwnSocket {
         Self { path, problem: Mutex::default() }
     }
 
-    /// Takes the outcome of a check, which has created the socket again if it was missing. Logs what has changed.
+    /// Takes the outcome of a check, which has created the socket again if it was missing. Logs what has
+    /// changed.
     pub(super) fn update(&self, outcome: Result<Option<Rebound>, BindError>) {
         let socket = self.path.display();
         match self.record(outcome) {

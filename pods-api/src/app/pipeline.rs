@@ -17,8 +17,8 @@ use crate::watch::Hub;
 /// How long a new static pod waits until another source shows the UID that the kubelet gave it.
 const STATIC_UID_WAIT: Duration = Duration::from_secs(5);
 
-/// The threads, and what they publish. The fields are dropped in the order in which the threads must stop: the sources
-/// send updates until they stop, and the store applies them.
+/// The threads, and what they publish. The fields are dropped in the order in which the threads must stop:
+/// the sources send updates until they stop, and the store applies them.
 pub(super) struct Pipeline {
     pub(super) store: PodStore,
     pub(super) hub: Hub,
@@ -88,7 +88,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns a call that keeps the saved revision ahead of the newest one. Run it every few seconds. It can wait for the disk.
+    /// Returns a call that keeps the saved revision ahead of the newest one. Run it every few seconds. It can
+    /// wait for the disk.
     pub(super) fn revision_saver(&self) -> impl Fn() + Clone + Send + use<> {
         let revisions = self.revisions.clone();
         let store = self.store.clone();
@@ -98,8 +99,8 @@ impl Pipeline {
         }
     }
 
-    /// Saves the revision for a server that replaces another one. `previous` is the newest revision of that one, if it is
-    /// known. Fails if revisions would go back.
+    /// Saves the revision for a server that replaces another one. `previous` is the newest revision of that
+    /// one, if it is known. Fails if revisions would go back.
     pub(super) fn continue_revisions(&mut self, previous: Option<Revision>) -> Result<(), AppError> {
         let mut revisions = lock(&self.revisions);
         if revisions.is_overtaken() || previous.is_some_and(|newest| newest >= revisions.first()) {
@@ -109,7 +110,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Evicts idle caches. Returns whether the allocator has got memory back; pages go straight to the kernel.
+    /// Evicts idle caches. Returns whether the allocator has got memory back; pages go straight to the
+    /// kernel.
     pub(super) fn sweep_caches(&self) -> bool {
         self.store.load_full().sweep();
         self.timeline.as_ref().is_some_and(PodTimeline::sweep)

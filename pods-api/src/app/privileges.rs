@@ -1,10 +1,10 @@
 //! Uses and then drops the capabilities that the server needs only for its start.
 //!
-//! Each thread has its own capabilities, and cannot change those of others. So the main thread drops them while it is
-//! the only one. Later threads inherit the rest, and cannot get more.
+//! Each thread has its own capabilities, and cannot change those of others. So the main thread drops them
+//! while it is the only one. Later threads inherit the rest, and cannot get more.
 //!
-//! `CAP_DAC_OVERRIDE` is dropped even if the runtime's socket needs it, because it allows writing every file of the
-//! node. Connecting first would help only until the runtime restarts.
+//! `CAP_DAC_OVERRIDE` is dropped even if the runtime's socket needs it, because it allows writing every file
+//! of the node. Connecting first would help only until the runtime restarts.
 
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid, getegid, getgroups, getuid};
@@ -16,8 +16,8 @@ use rustix::thread::{
 /// The number of possible capabilities. Each kernel knows only some of them.
 const MAX_CAPABILITIES: u32 = 64;
 
-/// A user ID that no process has, because its processes could send signals to the server while that uses the ID. Neither
-/// Kubernetes nor systemd assigns it, and the next two stand for "nobody" and "unchanged".
+/// A user ID that no process has, because its processes could send signals to the server while that uses the
+/// ID. Neither Kubernetes nor systemd assigns it, and the next two stand for "nobody" and "unchanged".
 const UNUSED_USER: u32 = u32::MAX - 2;
 
 /// The work for which the running server needs capabilities.
@@ -42,8 +42,9 @@ pub(crate) enum PrivilegesError {
 impl PrivilegedWork {
     /// Returns the necessary capabilities.
     ///
-    /// SYS_PTRACE is for `/proc/PID/exe` of other users' processes. DAC_READ_SEARCH is not kept, because it allows
-    /// reading every file of the machine. So the server cannot read a manifest that only another user may read.
+    /// SYS_PTRACE is for `/proc/PID/exe` of other users' processes. DAC_READ_SEARCH is not kept, because it
+    /// allows reading every file of the machine. So the server cannot read a manifest that only another user
+    /// may read.
     fn capabilities(self) -> CapabilitySet {
         let mut needed = CapabilitySet::SYS_PTRACE;
         needed.set(CapabilitySet::CHOWN, self.socket_group);
@@ -54,9 +55,9 @@ impl PrivilegedWork {
 
 /// Calls `create` with another real user ID, if this thread has `CAP_SETUID`. Its permissions stay the same.
 ///
-/// The kernel limits pipe pages and locked memory for each real user ID. A container runtime holds four pipes for each
-/// container as root, so from about 250 containers on, root gets no large pipe. The perf buffers of other agents use up the
-/// locked memory that a ring needs.
+/// The kernel limits pipe pages and locked memory for each real user ID. A container runtime holds four pipes
+/// for each container as root, so from about 250 containers on, root gets no large pipe. The perf buffers of
+/// other agents use up the locked memory that a ring needs.
 pub(crate) fn with_own_user_limits<T>(create: impl FnOnce() -> T) -> Result<T, PrivilegesError> {
     let own = getuid();
     let may_change = capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SETUID));
@@ -74,9 +75,9 @@ pub(crate) fn with_own_user_limits<T>(create: impl FnOnce() -> T) -> Result<T, P
     Ok(created)
 }
 
-/// Drops all capabilities except those for `work`, from this thread and all that it will start. Also prevents the
-/// process from getting new ones when it executes a program. If a capability for `work` is missing, the server runs
-/// without it. Returns the names of the kept capabilities.
+/// Drops all capabilities except those for `work`, from this thread and all that it will start. Also prevents
+/// the process from getting new ones when it executes a program. If a capability for `work` is missing, the
+/// server runs without it. Returns the names of the kept capabilities.
 pub(crate) fn drop_all_except(work: PrivilegedWork) -> Result<String, PrivilegesError> {
     let threads = std::fs::read_dir("/proc/self/task")
         .map_err(|source| PrivilegesError::SystemCall { call: "reading /proc/self/task", source })?
@@ -99,8 +100,8 @@ pub(crate) fn drop_all_except(work: PrivilegedWork) -> Result<String, Privileges
     Ok(names(kept))
 }
 
-/// Removes all other capabilities from the bounding set. Without SETPCAP this is not allowed, and `no_new_privs` has to
-/// be enough.
+/// Removes all other capabilities from the bounding set. Without SETPCAP this is not allowed, and
+/// `no_new_privs` has to be enough.
 fn limit_bounding_set(kept: CapabilitySet) -> Result<(), Errno> {
     for number in 0..MAX_CAPABILITIES {
         let capability = CapabilitySet::from_bits_retain(1 << number);

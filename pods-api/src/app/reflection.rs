@@ -1,6 +1,7 @@
 //! gRPC server reflection, v1 and v1alpha, for every schema in `proto/`.
 //!
-//! The decoded schemas stay in memory, and on most nodes no client ever asks for them. So the first call decodes them.
+//! The decoded schemas stay in memory, and on most nodes no client ever asks for them. So the first call
+//! decodes them.
 
 use std::sync::LazyLock;
 

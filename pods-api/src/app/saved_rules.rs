@@ -1,8 +1,8 @@
 //! The file `ruled-callers`, in which the server saves the subjects of its access rules for the standby.
 //!
-//! The standby and the server are not replaced at the same moment, so either can have the newer rules. The standby refuses
-//! the requests that a rule decides, so it is safe with the rules of both. The file is a JSON list with the first part of
-//! each rule, such as `namespace=shop`.
+//! The standby and the server are not replaced at the same moment, so either can have the newer rules. The
+//! standby refuses the requests that a rule decides, so it is safe with the rules of both. The file is a JSON
+//! list with the first part of each rule, such as `namespace=shop`.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +15,8 @@ use crate::config::Config;
 
 const FILE: &str = "ruled-callers";
 
-/// Call this after the socket for a handover is bound. A socket that is newer than the file belongs to a release up to 0.2.0.
+/// Call this after the socket for a handover is bound. A socket that is newer than the file belongs to a
+/// release up to 0.2.0.
 pub(super) fn save(config: &Config) {
     let Some(directory) = config.kubernetes_tls.as_ref().map(|tls| &tls.state_directory) else { return };
     if let Err(error) = write(directory, &config.policy) {

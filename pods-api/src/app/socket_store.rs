@@ -1,11 +1,11 @@
 //! Keeps the listening sockets in systemd's file descriptor store. Runs on the control thread.
 //!
-//! systemd holds them while the service restarts, also after a crash, and passes them to the next process. Meanwhile,
-//! clients wait in their queues. The server gets the same signal for a restart and for a stop, so it never removes the
-//! files of the sockets.
+//! systemd holds them while the service restarts, also after a crash, and passes them to the next process.
+//! Meanwhile, clients wait in their queues. The server gets the same signal for a restart and for a stop, so
+//! it never removes the files of the sockets.
 //!
-//! With a socket unit, paths and modes would be configured in two places, and systemd could not leave the kubelet's
-//! path to a kubelet.
+//! With a socket unit, paths and modes would be configured in two places, and systemd could not leave the
+//! kubelet's path to a kubelet.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,8 +26,8 @@ pub(super) struct SocketStore {
 }
 
 impl SocketStore {
-    /// Returns the store, and the sockets of the previous process. `None` and no sockets without systemd. Changes the
-    /// environment, so call this before any thread starts.
+    /// Returns the store, and the sockets of the previous process. `None` and no sockets without systemd.
+    /// Changes the environment, so call this before any thread starts.
     pub(super) fn open() -> (Option<Self>, NamedSockets) {
         if !is_service_of_systemd() {
             return (None, NamedSockets::new());

@@ -1,7 +1,7 @@
 //! The listening sockets on their way from one server to the next.
 //!
-//! Each has a name. That of a UNIX socket identifies its file, so the next server uses the socket exactly if one of its
-//! own paths leads there. That of a TCP socket says what it is for.
+//! Each has a name. That of a UNIX socket identifies its file, so the next server uses the socket exactly if
+//! one of its own paths leads there. That of a TCP socket says what it is for.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -60,9 +60,10 @@ impl Listeners {
         Ok(Self { main, kubernetes, kubelet })
     }
 
-    /// Closes the waiting connections if rules are about pods and nothing can prove who has opened them. Without such a
-    /// proof, the server trusts a process ID if the process is older than the server. That is right only for connections
-    /// that are younger than the server, and an inherited socket can have older ones.
+    /// Closes the waiting connections if rules are about pods and nothing can prove who has opened them.
+    /// Without such a proof, the server trusts a process ID if the process is older than the server. That is
+    /// right only for connections that are younger than the server, and an inherited socket can have older
+    /// ones.
     pub(super) fn without_unknown_clients(self, config: &Config, pipeline: &Pipeline) -> Self {
         let has_ebpf = pipeline.kernel.view.processes.is_some();
         if config.policy.is_about_pods() && !has_ebpf && lacks_peer_pidfd() {
@@ -85,7 +86,8 @@ impl Listeners {
 }
 
 impl Ports {
-    /// Uses the inherited sockets that have the configured addresses. Closes the others, and returns their ports.
+    /// Uses the inherited sockets that have the configured addresses. Closes the others, and returns their
+    /// ports.
     pub(super) fn adopt(&self, inherited: &mut NamedSockets) -> Vec<u16> {
         let mut unused = Vec::new();
         for (name, port) in self.all() {
@@ -97,8 +99,8 @@ impl Ports {
         unused
     }
 
-    /// Listens at the addresses of the Kubernetes API, unless it does already. It is no error if a port is in use that
-    /// is one of `unused`, because the other server is about to close it.
+    /// Listens at the addresses of the Kubernetes API, unless it does already. It is no error if a port is in
+    /// use that is one of `unused`, because the other server is about to close it.
     pub(super) fn bind_kubernetes(&self, unused: &[u16]) -> Result<(), String> {
         for (_, port) in &self.kubernetes {
             let Err(error) = port.bind() else { continue };

@@ -21,14 +21,16 @@ use crate::util::lifecycle::AsyncThread;
 use crate::util::memory::ListLimit;
 use crate::wire::PodView;
 
-/// If the container runtime does not answer, the server starts after this time with the status from other sources.
+/// If the container runtime does not answer, the server starts after this time with the status from other
+/// sources.
 const MAX_START_DELAY: Duration = Duration::from_secs(10);
 
 /// The running sources. `None` for those that are not used.
 pub(super) struct RunningSources {
     /// Saves the pods a last time when it is dropped, so it is dropped before the sources.
     saver: Option<StateSaver>,
-    /// Whether the state directory belongs to this server yet. The control thread sets it, and the saver reads it.
+    /// Whether the state directory belongs to this server yet. The control thread sets it, and the saver
+    /// reads it.
     may_save: Arc<AtomicBool>,
     manifests: Option<ManifestSource>,
     manifests_problem: Option<String>,
@@ -80,8 +82,8 @@ impl RunningSources {
         let has_prober = config.outage_probes && api_server.is_some();
         let prober = if has_prober { Some(start_prober(store)?) } else { None };
 
-        // All other sources are on this node and can be read again after a restart, so only pods of the API server are
-        // worth saving.
+        // All other sources are on this node and can be read again after a restart, so only pods of the API
+        // server are worth saving.
         let may_save = Arc::new(AtomicBool::new(false));
         let saver = match (config.state_directory.clone(), &api_server) {
             (Some(directory), Some(source)) => {

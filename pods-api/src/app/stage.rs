@@ -1,7 +1,7 @@
 //! The stage of this process in an upgrade, and the thread `probe`, which answers `pods-api probe` by it.
 //!
-//! During an upgrade, two pods share the admin port. So a probe finds its own process by an abstract socket that is
-//! named after the mount namespace.
+//! During an upgrade, two pods share the admin port. So a probe finds its own process by an abstract socket
+//! that is named after the mount namespace.
 
 use std::io::{self, Write as _};
 use std::os::unix::net::UnixListener;
@@ -23,12 +23,12 @@ pub(super) enum Stage {
     /// It does not accept connections yet.
     #[default]
     Starting,
-    /// It has read its sources, and waits for the end of a server that cannot hand over. It counts as ready, because
-    /// Kubernetes ends the old server only then.
+    /// It has read its sources, and waits for the end of a server that cannot hand over. It counts as ready,
+    /// because Kubernetes ends the old server only then.
     Waiting,
     Serving,
-    /// It has passed the sockets on. It counts as ready: if this pod is the one that Kubernetes wants to keep, as after
-    /// a rollback, Kubernetes must go on and end the other.
+    /// It has passed the sockets on. It counts as ready: if this pod is the one that Kubernetes wants to
+    /// keep, as after a rollback, Kubernetes must go on and end the other.
     Replaced,
 }
 
@@ -49,8 +49,8 @@ impl SharedStage {
         self.stage.swap(stage) != stage
     }
 
-    /// Starts the thread, which ends with the process. Starts none if another server in this mount namespace has the
-    /// address: these servers are in no container, so nothing probes them.
+    /// Starts the thread, which ends with the process. Starts none if another server in this mount namespace
+    /// has the address: these servers are in no container, so nothing probes them.
     pub(super) fn answer_probes(self: Arc<Self>) -> io::Result<()> {
         let listener = match probe::address().and_then(|address| UnixListener::bind_addr(&address)) {
             Ok(listener) => listener,

@@ -1,9 +1,9 @@
 //! `pods-api standby`: serves moved agents by pass-through whenever the server does not listen.
 //!
-//! The kernel decides who gets a connection (see `net/tcp_port`), so no check delays a takeover. With its first
-//! connection, the standby reads the CA, the access rules and the views from the state directory. It drops them when the
-//! server is back. One thread serves, and the standby writes no file. At rest, it only checks its [`contact`] with the API
-//! server.
+//! The kernel decides who gets a connection (see `net/tcp_port`), so no check delays a takeover. With its
+//! first connection, the standby reads the CA, the access rules and the views from the state directory. It
+//! drops them when the server is back. One thread serves, and the standby writes no file. At rest, it only
+//! checks its [`contact`] with the API server.
 
 mod contact;
 mod listeners;
@@ -45,7 +45,8 @@ use crate::util::supervisor::{self, supervised};
 /// How often the standby looks for the server while that serves.
 const REST_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How long watches stay after the server is back. If it crashes again by then, they resume here without a new list.
+/// How long watches stay after the server is back. If it crashes again by then, they resume here without a
+/// new list.
 const RETURN_DELAY: Duration = Duration::from_secs(10);
 
 /// New connections wait while the standby reads its files.

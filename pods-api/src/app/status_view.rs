@@ -1,5 +1,5 @@
-//! Collects the state of all modules for `/readyz`, `/status`, `/metrics` and the call `Status`. Runs on the threads
-//! `admin` and `control`.
+//! Collects the state of all modules for `/readyz`, `/status`, `/metrics` and the call `Status`. Runs on the
+//! threads `admin` and `control`.
 
 use std::sync::{Arc, Weak};
 use std::time::Instant;

@@ -1,7 +1,7 @@
 //! Logs to standard error.
 //!
-//! Whatever code logs an event, it does not wait for the reader of the log (`output`), and the event is one line
-//! without control characters (`escape`).
+//! Whatever code logs an event, it does not wait for the reader of the log (`output`), and the event is one
+//! line without control characters (`escape`).
 
 mod escape;
 mod former_targets;
@@ -35,7 +35,8 @@ fn subscriber(
     has_colors: bool,
     output: LogOutput,
 ) -> impl Subscriber + Send + Sync {
-    // The Kubernetes client logs every failed attempt as an error. The source logs each problem once, with the fix.
+    // The Kubernetes client logs every failed attempt as an error. The source logs each problem once, with
+    // the fix.
     let filter = format!("kube_client=off,panic=error,{}", former_targets::update(filter));
     let filter: Targets = filter.parse().unwrap_or_else(|_| Targets::new());
     let layer = if json {

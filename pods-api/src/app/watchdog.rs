@@ -1,9 +1,10 @@
 //! Ends the process if a thread that serves clients hangs. Runs on the thread `watchdog`.
 //!
-//! A frozen server keeps its sockets, so neither the standby nor a new server would get its clients. The watchdog pings
-//! each thread, and adds up the time in which a thread could have answered: while it was blocked, or used a CPU. Time in
-//! which it waits for a CPU does not count, and neither does a pause of the whole process or machine. A wait for the disk
-//! counts only after minutes, because the next server would need the same disk.
+//! A frozen server keeps its sockets, so neither the standby nor a new server would get its clients. The
+//! watchdog pings each thread, and adds up the time in which a thread could have answered: while it was
+//! blocked, or used a CPU. Time in which it waits for a CPU does not count, and neither does a pause of the
+//! whole process or machine. A wait for the disk counts only after minutes, because the next server would
+//! need the same disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,8 +21,8 @@ use crate::util::supervisor::spawn_thread;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The ping comes up to [`INTERVAL`] after a thread has blocked, so the process ends after 6 to 8 s. A thread in a
-/// busy loop takes at least one interval more, because its CPU time needs two samples.
+/// The ping comes up to [`INTERVAL`] after a thread has blocked, so the process ends after 6 to 8 s. A thread
+/// in a busy loop takes at least one interval more, because its CPU time needs two samples.
 const LIMIT: Duration = Duration::from_millis(5500);
 
 /// How long a thread can be silent while the process waits for a disk. The liveness probe is as patient.

@@ -1,5 +1,5 @@
-//! Accepts command lines that kubectl accepts: flags before the command, as in `pods-api -n kube-system get pods`, and
-//! switches with a value, as in `--no-headers=true`.
+//! Accepts command lines that kubectl accepts: flags before the command, as in
+//! `pods-api -n kube-system get pods`, and switches with a value, as in `--no-headers=true`.
 
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
@@ -18,8 +18,8 @@ const SWITCHES: [&str; 7] = [
     "--watch-only",
 ];
 
-/// Moves flags from before the command to the end, where the command parses or rejects them, and replaces switches that
-/// have a value. The first argument is the program's name.
+/// Moves flags from before the command to the end, where the command parses or rejects them, and replaces
+/// switches that have a value. The first argument is the program's name.
 pub fn arrange_arguments(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<_> = arguments.into_iter().filter_map(without_switch_value).collect();
     let mut end = 1;
@@ -80,7 +80,8 @@ fn without_switch_value(argument: OsString) -> Option<OsString> {
     }
 }
 
-/// Returns the number of arguments that an early flag and its value occupy. `None` if this is not an early flag.
+/// Returns the number of arguments that an early flag and its value occupy. `None` if this is not an early
+/// flag.
 fn early_flag_length(argument: &OsStr) -> Option<usize> {
     let argument = argument.to_str()?;
     if EARLY_FLAGS.contains(&argument) {

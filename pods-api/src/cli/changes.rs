@@ -16,8 +16,8 @@ use crate::wire::PodView;
 /// A change of the selected pods. `Deleted` also means that a pod still exists, but is no longer selected.
 type PodEvent = (EventType, ShownPod);
 
-/// The UID of the newest pod with each name, of those that have appeared since the sync. An edited static pod is a new
-/// pod, and the old one ends later: its last lines would look like those of the new one.
+/// The UID of the newest pod with each name, of those that have appeared since the sync. An edited static pod
+/// is a new pod, and the old one ends later: its last lines would look like those of the new one.
 #[derive(Default)]
 struct NewestPods(HashMap<String, String>);
 
@@ -39,8 +39,8 @@ impl NewestPods {
     }
 }
 
-/// Prints pods and their changes, or `only_changes`, until the watch ends. A watch has no regular end, so this always
-/// returns an error.
+/// Prints pods and their changes, or `only_changes`, until the watch ends. A watch has no regular end, so
+/// this always returns an error.
 pub(super) async fn print_pod_changes(
     client: PodClient,
     mut printer: Printer,
@@ -91,8 +91,8 @@ pub(super) async fn print_container_changes(
     .await
 }
 
-/// Watches pods, and calls `print` with those of the initial sync and `true`, then with each change and `false`. Can
-/// leave out the changes of pods that a newer one with the same name has replaced.
+/// Watches pods, and calls `print` with those of the initial sync and `true`, then with each change and
+/// `false`. Can leave out the changes of pods that a newer one with the same name has replaced.
 async fn follow(
     mut client: PodClient,
     hides_replaced: bool,
@@ -101,7 +101,8 @@ async fn follow(
     let mut events = client.watch().await?;
     // The newest state of each selected pod, by UID. A DELETED event contains only the pod's identity.
     let mut selected = HashMap::<String, Bytes>::new();
-    // The pods of the initial sync, printed together so that the columns fit all of them. `None` after the sync.
+    // The pods of the initial sync, printed together so that the columns fit all of them. `None` after the
+    // sync.
     let mut initial = Some(Vec::new());
     let mut newest = NewestPods::default();
     loop {

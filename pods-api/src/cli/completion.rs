@@ -118,8 +118,8 @@ fn starting_with(typed: &OsStr, names: impl IntoIterator<Item = String>) -> Vec<
     names.into_iter().filter(|name| name.starts_with(&*typed)).map(CompletionCandidate::new).collect()
 }
 
-/// Returns the names of the pods in the namespace of the command line, or in the default one. Without a namespace on the
-/// command line, also those of all others, as `NAMESPACE/NAME`.
+/// Returns the names of the pods in the namespace of the command line, or in the default one. Without a
+/// namespace on the command line, also those of all others, as `NAMESPACE/NAME`.
 fn pod_names() -> Vec<String> {
     let given = option(&["-n", "--namespace"]);
     let wanted = given.as_deref().unwrap_or("default");

@@ -22,8 +22,8 @@ use crate::util::dial;
 /// The largest message that the client accepts. A server with enough memory sends a list of this size.
 pub(super) const MESSAGE_LIMIT: usize = crate::util::memory::MAX_LIST_BYTES;
 
-/// The flow-control window of each stream and of the connection. It allows a list of several megabytes in few round
-/// trips.
+/// The flow-control window of each stream and of the connection. It allows a list of several megabytes in few
+/// round trips.
 const WINDOW: u32 = 4 << 20;
 
 /// How long [`quick_call`] waits for the answer. A healthy server needs less than a millisecond.
@@ -41,7 +41,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// How long a watch waits for a server that restarts.
 const RESTART: Duration = Duration::from_secs(5);
 
-/// Connects to the given socket. Without one, connects to pods-api, or to the kubelet if pods-api does not run.
+/// Connects to the given socket. Without one, connects to pods-api, or to the kubelet if pods-api does not
+/// run.
 pub(super) async fn connect(address: &ServerAddress) -> Result<Channel, ClientError> {
     let channel = connect_to(address, &[DEFAULT_SOCKET, KUBELET_SOCKET]).await?;
     wait_until_ready(&channel).await?;
@@ -75,7 +76,8 @@ pub(super) async fn wait_until_ready(channel: &Channel) -> Result<(), ClientErro
     {
         Ok(answer) => Ok(answer.status() != ServingStatus::NotServing),
         Err(error @ ClientError::Silent(_)) => Err(error),
-        // The server closes a connection beyond a limit after its first call, so only this call gets the reason.
+        // The server closes a connection beyond a limit after its first call, so only this call gets the
+        // reason.
         Err(ClientError::Call(status))
             if matches!(status.code(), Code::ResourceExhausted | Code::PermissionDenied) =>
         {
@@ -86,7 +88,8 @@ pub(super) async fn wait_until_ready(channel: &Channel) -> Result<(), ClientErro
     wait_until(is_ready, RESTART, "pods-api to read its sources").await
 }
 
-/// Repeats a check until it holds, but at most for `limit`. If this takes a while, prints what the command waits for.
+/// Repeats a check until it holds, but at most for `limit`. If this takes a while, prints what the command
+/// waits for.
 async fn wait_until(
     mut holds: impl AsyncFnMut() -> Result<bool, ClientError>,
     limit: Duration,
@@ -104,7 +107,8 @@ async fn wait_until(
     Ok(())
 }
 
-/// Connects to the given socket. Without one, connects to pods-api. For requests that the kubelet does not support.
+/// Connects to the given socket. Without one, connects to pods-api. For requests that the kubelet does not
+/// support.
 pub(super) async fn connect_to_pods_api(address: &ServerAddress) -> Result<Channel, ClientError> {
     connect_to(address, &[DEFAULT_SOCKET]).await
 }
@@ -116,8 +120,8 @@ pub(super) async fn quick_call<T>(
     Ok(timeout(QUICK_CALL, paced_call(call)).await.map_err(|_| ClientError::Silent(QUICK_CALL))??)
 }
 
-/// Makes a call, and repeats it while the rate limit rejects it. All commands of a user share one limit, and a shell
-/// loop can exceed it.
+/// Makes a call, and repeats it while the rate limit rejects it. All commands of a user share one limit, and
+/// a shell loop can exceed it.
 pub(super) async fn paced_call<T>(
     mut call: impl AsyncFnMut() -> Result<Response<T>, Status>,
 ) -> Result<T, Status> {
@@ -144,8 +148,9 @@ async fn connect_to(address: &ServerAddress, defaults: &[&str]) -> Result<Channe
     dial::connect(endpoint, stream).await.map_err(|error| ClientError::Handshake(socket, error))
 }
 
-/// Repeats [`open`] until a server listens, but at most for `limit`. For the first half of that time, it tries only the
-/// first of `defaults`, so that the kubelet does not answer in place of a pods-api that is starting.
+/// Repeats [`open`] until a server listens, but at most for `limit`. For the first half of that time, it
+/// tries only the first of `defaults`, so that the kubelet does not answer in place of a pods-api that is
+/// starting.
 async fn open_within(
     limit: Duration,
     address: &ServerAddress,

@@ -39,14 +39,15 @@ impl ContainerFeed {
         Self { channel: channel.clone(), may_watch, streamed: OnceCell::new(), shares_pids: OnceCell::new() }
     }
 
-    /// Returns the containers and sandboxes whose first process runs. Without the stream, they come from `/proc`.
+    /// Returns the containers and sandboxes whose first process runs. Without the stream, they come from
+    /// `/proc`.
     pub(super) async fn running(&self) -> Result<Vec<Container>, ClientError> {
         let Some(streamed) = self.stream().await? else { return Ok(visible_containers()) };
         Ok(streamed.borrow().values().filter(|container| container.pid != 0).cloned().collect())
     }
 
-    /// Returns those of the containers that it finds. Their PIDs are of the caller's PID namespace, as `kill` and
-    /// `nsenter` need them, or 0.
+    /// Returns those of the containers that it finds. Their PIDs are of the caller's PID namespace, as `kill`
+    /// and `nsenter` need them, or 0.
     pub(super) async fn find(&self, ids: &[&str]) -> ById {
         let by_id = |container: Container| (container.id.clone(), container);
         let visible = || visible_containers().into_iter().map(by_id).collect::<ById>();

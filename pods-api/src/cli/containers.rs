@@ -26,7 +26,8 @@ const SHORT_MESSAGE: usize = 300;
 const RUNNING: &str = "Running";
 const WAITING: &str = "Waiting";
 const EXITED: &str = "Exited";
-/// The pod has failed before the container was created: the kubelet has refused it, or an init container has failed.
+/// The pod has failed before the container was created: the kubelet has refused it, or an init container has
+/// failed.
 const NEVER_STARTED: &str = "NeverStarted";
 
 /// The values of `--state`.
@@ -74,7 +75,8 @@ pub(super) struct ListedContainer {
     /// How the last run has ended.
     last_exit: Option<ContainerStateTerminated>,
     restarts: Option<i32>,
-    /// What the kernel shows of a container that runs. Its PID is of the caller's PID namespace. Unknown numbers are 0.
+    /// What the kernel shows of a container that runs. Its PID is of the caller's PID namespace. Unknown
+    /// numbers are 0.
     kernel: KernelContainer,
 }
 
@@ -96,8 +98,8 @@ impl ListedContainer {
     }
 }
 
-/// Lists the containers of `pods`: those in the pods' statuses, then those that the kubelet has not reported yet. Fails
-/// if an access rule hides them.
+/// Lists the containers of `pods`: those in the pods' statuses, then those that the kubelet has not reported
+/// yet. Fails if an access rule hides them.
 pub(super) fn containers(pods: &[ShownPod]) -> Result<Vec<ListedContainer>, ClientError> {
     let mut all = Vec::new();
     for shown in pods {
@@ -123,13 +125,14 @@ pub(super) async fn add_processes(containers: &mut [ListedContainer], feed: &Con
     }
 }
 
-/// Lists the containers of one pod. `shows_states` is whether the caller's access rule shows the states of containers.
+/// Lists the containers of one pod. `shows_states` is whether the caller's access rule shows the states of
+/// containers.
 fn pod_containers(pod: &Pod, shows_states: bool) -> Vec<ListedContainer> {
     let Some(meta) = &pod.metadata else { return Vec::new() };
     let spec = pod.spec.clone().unwrap_or_default();
     let status = pod.status.clone().unwrap_or_default();
-    // The status can have another name of the same image, so prefer that in the spec, as `kubectl describe` does. But if
-    // the spec may have changed, only the status shows which image a container has started with.
+    // The status can have another name of the same image, so prefer that in the spec, as `kubectl describe`
+    // does. But if the spec may have changed, only the status shows which image a container has started with.
     let image = |container: &ContainerStatus| {
         let has_started = container.state.as_ref().is_some_and(|state| state_name(state) != WAITING);
         if has_started && meta.generation() != 1 && !container.image().is_empty() {
@@ -229,7 +232,8 @@ fn describe_exit(exit: &ContainerStateTerminated) -> String {
     format!("{}{reason}{ago}", exit.exit_code())
 }
 
-/// When a container has ended, in seconds since 1970. `None` if nobody knows, as after `ContainerStatusUnknown`.
+/// When a container has ended, in seconds since 1970. `None` if nobody knows, as after
+/// `ContainerStatusUnknown`.
 fn end_of(exit: &ContainerStateTerminated) -> Option<i64> {
     exit.finished_at.as_ref().map(Time::seconds).filter(|end| *end > 0)
 }

@@ -150,8 +150,8 @@ pub(super) enum ClientError {
     NoSuchProcess(String),
     #[error(transparent)]
     LinuxNamespace(#[from] LinuxNamespaceError),
-    /// `elsewhere` are the pods with these names in other namespaces. `is_of_pods` is false if the user asked for
-    /// containers.
+    /// `elsewhere` are the pods with these names in other namespaces. `is_of_pods` is false if the user asked
+    /// for containers.
     #[error("{}", no_such_pods(.names, .elsewhere, *.is_of_pods))]
     NoSuchPods { names: Vec<NamedPod>, elsewhere: Vec<String>, is_of_pods: bool },
     /// Every pod has containers, so the server has left them out.
@@ -345,7 +345,8 @@ fn explain(status: &Status) -> String {
                  the kubelet or the container runtime; name the socket of pods-api with --socket"
             )
         }
-        // Only a status that comes from the transport has a source. The server's own message needs no explanation.
+        // Only a status that comes from the transport has a source. The server's own message needs no
+        // explanation.
         Code::Unavailable if std::error::Error::source(status).is_some() => {
             format!("the server went away: {message}")
         }

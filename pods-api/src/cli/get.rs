@@ -44,8 +44,8 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Get {
-    /// What to show: `pods`, `containers` or `watches`. Names or UIDs of pods after it show only those. `pod/NAME` and
-    /// `NAMESPACE/NAME` work, too
+    /// What to show: `pods`, `containers` or `watches`. Names or UIDs of pods after it show only those.
+    /// `pod/NAME` and `NAMESPACE/NAME` work, too
     #[arg(required = true, value_name = "RESOURCE", add = resource_or_pod())]
     words: Vec<String>,
     #[command(flatten)]

@@ -93,8 +93,8 @@ fn is_constant(node: &Node) -> bool {
             .all(|argument| matches!(argument, Expr::Identifier(..) | Expr::String(..) | Expr::Number(..)))
 }
 
-/// Converts JSON for the template. The library's own conversion does not understand the numbers of serde_json with the
-/// feature `arbitrary_precision`.
+/// Converts JSON for the template. The library's own conversion does not understand the numbers of serde_json
+/// with the feature `arbitrary_precision`.
 fn convert(json: &Json) -> Value {
     match json {
         Json::Null => Value::Nil,

@@ -1,8 +1,8 @@
 //! `inject`: changes manifests so that their pods use the server of their node as their API server.
 //!
-//! `documents` splits the input and parses it. `workloads` finds the pods in the objects, and `pod` changes them. Then
-//! `edit` changes the text of each document, at the positions from `layout`, until it means the changed objects. All
-//! other bytes stay as they are. Only this file does I/O.
+//! `documents` splits the input and parses it. `workloads` finds the pods in the objects, and `pod` changes
+//! them. Then `edit` changes the text of each document, at the positions from `layout`, until it means the
+//! changed objects. All other bytes stay as they are. Only this file does I/O.
 
 mod documents;
 mod edit;

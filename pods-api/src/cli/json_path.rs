@@ -1,7 +1,7 @@
 //! Translates kubectl's dialect of JSONPath into that of RFC 9535, which the library implements.
 //!
-//! In kubectl's dialect a path has no leading `$`, a name is any text up to the next separator, and a backslash escapes
-//! a dot: `.metadata.labels.app\.kubernetes\.io/name`.
+//! In kubectl's dialect a path has no leading `$`, a name is any text up to the next separator, and a
+//! backslash escapes a dot: `.metadata.labels.app\.kubernetes\.io/name`.
 
 use std::str::FromStr;
 
@@ -70,7 +70,8 @@ impl JsonPath {
         found.flatten().map(|found| found.val).collect()
     }
 
-    /// As [`Self::find`], but fails if a list is too short for an index. Scripts for kubectl rely on this error.
+    /// As [`Self::find`], but fails if a list is too short for an index. Scripts for kubectl rely on this
+    /// error.
     pub(super) fn find_in_bounds<'a>(&self, object: &'a Value) -> Result<Vec<&'a Value>, IndexError> {
         for JpQuery { segments } in &self.queries {
             for (position, segment) in segments.iter().enumerate() {
@@ -193,7 +194,8 @@ fn is_search_for_name(segment: &Segment) -> bool {
     matches!(segment, Segment::Descendant(inner) if matches!(**inner, Segment::Selector(Selector::Name(_))))
 }
 
-/// Expands a list such as `['metadata.name', 'status.phase']`, whose entries are paths, into one path for each entry.
+/// Expands a list such as `['metadata.name', 'status.phase']`, whose entries are paths, into one path for
+/// each entry.
 fn expand_alternatives(path: &str) -> Vec<String> {
     let lists = path.match_indices("['").filter_map(|(start, _)| {
         let inner = path[start + 1..].split_once(']')?.0;
@@ -289,8 +291,8 @@ fn translate_filter(mut rest: &str, query: &mut String) -> Result<(), &'static s
     Ok(())
 }
 
-/// Returns the position of the bracket or brace that closes `text`. Skips nested ones and quoted text, in which a
-/// backslash escapes a quotation mark.
+/// Returns the position of the bracket or brace that closes `text`. Skips nested ones and quoted text, in
+/// which a backslash escapes a quotation mark.
 pub(super) fn closing_position(text: &str, [open, close]: [char; 2]) -> Option<usize> {
     let mut depth = 0;
     let mut quote = None;

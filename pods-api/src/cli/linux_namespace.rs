@@ -46,9 +46,9 @@ pub(super) enum LinuxNamespaceError {
 }
 
 impl LinuxNamespace {
-    /// Recognises a namespace as `readlink` prints it, the path of a network namespace, or a name as `ip netns` prints it.
-    /// containerd uses the name `cni-UUID`. CRI-O uses only a UUID, which looks like the UID of a pod, so its namespaces
-    /// need the path.
+    /// Recognises a namespace as `readlink` prints it, the path of a network namespace, or a name as
+    /// `ip netns` prints it. containerd uses the name `cni-UUID`. CRI-O uses only a UUID, which looks like
+    /// the UID of a pod, so its namespaces need the path.
     pub(super) fn parse(word: &str) -> Option<Self> {
         match word.trim().strip_suffix(']').and_then(|word| word.split_once(":[")) {
             Some(("mnt", inode)) => inode.parse().ok().map(Self::Mount),
@@ -64,7 +64,8 @@ impl LinuxNamespace {
         }
     }
 
-    /// Returns the key of what the namespace identifies. Searches again until it finds that or `wait` is over.
+    /// Returns the key of what the namespace identifies. Searches again until it finds that or `wait` is
+    /// over.
     pub(super) async fn key(&self, containers: &ContainerFeed, wait: Duration) -> Result<Key, ClientError> {
         let start = Instant::now();
         loop {
@@ -106,8 +107,8 @@ fn only_pod(mut uids: BTreeSet<String>) -> Result<Key, LinuxNamespaceError> {
     uids.pop_first().map(Key::PodUid).ok_or(LinuxNamespaceError::NoPod)
 }
 
-/// Reads the inode of a namespace's file. In a pod with `hostPID`, such as that of the server, the first process shows the
-/// files of the node.
+/// Reads the inode of a namespace's file. In a pod with `hostPID`, such as that of the server, the first
+/// process shows the files of the node.
 fn inode_of(path: &Path) -> Result<u64, LinuxNamespaceError> {
     let on_node = Path::new("/proc/1/root/run/netns").join(path.file_name().unwrap_or_default());
     let status = path.metadata().or_else(|error| on_node.metadata().map_err(|_| error));

@@ -61,7 +61,8 @@ The output as json is the pod. `containerName` and `containerId` in it name the 
 pub struct Lookup {
     #[command(flatten)]
     key: KeyArguments,
-    /// Namespace of the pod, if its name is given without one [default: default, else the only one with such a pod]
+    /// Namespace of the pod, if its name is given without one [default: default, else the only one with such
+    /// a pod]
     #[arg(short, long, overrides_with = "namespace", add = namespace())]
     namespace: Option<String>,
     /// Has no effect: without --namespace, the lookup searches all namespaces
@@ -123,7 +124,8 @@ impl Lookup {
     }
 }
 
-/// Whether the key is a name without a namespace. The lookup then tries `default`, and next all other namespaces.
+/// Whether the key is a name without a namespace. The lookup then tries `default`, and next all other
+/// namespaces.
 fn has_any_namespace(key: Option<&Key>) -> bool {
     matches!(key, Some(Key::Name(name)) if name.namespace.is_empty())
 }
@@ -166,8 +168,8 @@ async fn look_up(channel: &Channel, key: Option<Key>, wait: Duration) -> Result<
     })
 }
 
-/// Repeats a call that waits for a pod, until it finds one or `wait` is over. Each call waits for at most `max`, and
-/// then returns the last pod with the same name or address, if that has ended.
+/// Repeats a call that waits for a pod, until it finds one or `wait` is over. Each call waits for at most
+/// `max`, and then returns the last pod with the same name or address, if that has ended.
 async fn repeat<T, C: Future<Output = Result<T, ClientError>>>(
     wait: Duration,
     max: Duration,
@@ -183,7 +185,8 @@ async fn repeat<T, C: Future<Output = Result<T, ClientError>>>(
             Ok(found) => !has_ended(found),
             Err(error) => !error.is_missing_pod(),
         };
-        // If the server answers long before the time is up, waiting does not help: the process has ended, for example.
+        // If the server answers long before the time is up, waiting does not help: the process has ended, for
+        // example.
         if has_found || left <= max || called.elapsed() < max / 2 {
             return answer;
         }
@@ -237,15 +240,16 @@ impl LookupOutput {
     }
 }
 
-/// Returns the run whose log the newest container writes. It is lower than `restartCount` after the kubelet has begun to
-/// count from zero again.
+/// Returns the run whose log the newest container writes. It is lower than `restartCount` after the kubelet
+/// has begun to count from zero again.
 fn run_of_log_link(links: &Path, pod: &ObjectMeta, container: &ContainerStatus) -> Option<i32> {
     let id = without_scheme(container.container_id());
     let link = links.join(format!("{}_{}_{}-{id}.log", pod.name(), pod.namespace(), container.name()));
     link.read_link().ok()?.file_stem()?.to_str()?.parse().ok()
 }
 
-/// Returns the ID that a container had in a run, or its newest ID if `run` is `None`. Empty if the pod no longer has it.
+/// Returns the ID that a container had in a run, or its newest ID if `run` is `None`. Empty if the pod no
+/// longer has it.
 fn id_of_run(container: &ContainerStatus, newest_run: i32, run: Option<i32>) -> &str {
     let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
     // While the container waits for its next run, both IDs are those of the last one.

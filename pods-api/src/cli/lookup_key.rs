@@ -37,9 +37,9 @@ const STATISTICS: &str = "Memory cgroup stats for ";
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(super) struct KeyArguments {
-    /// A name, UID or IP of the pod, the ID of a process or container in it, a namespace as `mnt:[INODE]`, `net:[INODE]` or
-    /// `pid:[INODE]`, the path of its network namespace or
-    /// of one of its logs or volumes, or what --cgroup takes. NAMESPACE/NAME works, too
+    /// A name, UID or IP of the pod, the ID of a process or container in it, a namespace as `mnt:[INODE]`,
+    /// `net:[INODE]` or `pid:[INODE]`, the path of its network namespace or of one of its logs or volumes, or
+    /// what --cgroup takes. NAMESPACE/NAME works, too
     #[arg(value_name = "POD", add = pod_or_path(), value_parser = parse_word)]
     pod: Option<String>,
     /// The pod's UID
@@ -57,10 +57,12 @@ pub(super) struct KeyArguments {
     /// A process in the PID namespace of the server
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]
     pid: Option<i32>,
-    /// A cgroup path below the cgroup mount, /proc/PID/cgroup or its content, or the kernel's message about an OOM kill
+    /// A cgroup path below the cgroup mount, /proc/PID/cgroup or its content, or the kernel's message about
+    /// an OOM kill
     #[arg(long, value_name = "PATH", value_parser = parse_cgroup)]
     cgroup: Option<String>,
-    /// The ID of a cgroup v2, as bpf_get_current_cgroup_id returns it and `stat -c %i` prints it for the directory
+    /// The ID of a cgroup v2, as bpf_get_current_cgroup_id returns it and `stat -c %i` prints it for the
+    /// directory
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     cgroup_id: Option<u64>,
 }
@@ -71,8 +73,8 @@ impl KeyArguments {
         self.pod.as_deref()
     }
 
-    /// Returns the key of the request. `namespace` is that of a name without one. If it is empty, the server uses
-    /// `default`.
+    /// Returns the key of the request. `namespace` is that of a name without one. If it is empty, the server
+    /// uses `default`.
     pub(super) fn key(self, namespace: &str) -> Option<Key> {
         let pod = |pod: NamedPod| match pod {
             NamedPod::Uid(uid) => Key::PodUid(uid),
@@ -98,8 +100,8 @@ impl KeyArguments {
     }
 }
 
-/// Recognises a cgroup, an address, a process, a path and the ID of a container. The name of a pod can look like one of
-/// them, but then `--name` finds it.
+/// Recognises a cgroup, an address, a process, a path and the ID of a container. The name of a pod can look
+/// like one of them, but then `--name` finds it.
 fn key_of(word: &str) -> Option<Key> {
     if is_cgroup(word) {
         return Some(Key::CgroupPath(word.to_owned()));
@@ -127,8 +129,8 @@ pub(super) fn other_meaning(word: &str) -> Option<Key> {
     key_of(word).or_else(|| (is_hex(word) && word.len() >= SHORTEST_PREFIX).then(|| container(word)))
 }
 
-/// Finds a UID in what other programs write: NAME_NAMESPACE(UID) in the kubelet's log, NAMESPACE_NAME_UID and podUID in
-/// the names of files and cgroups.
+/// Finds a UID in what other programs write: NAME_NAMESPACE(UID) in the kubelet's log, NAMESPACE_NAME_UID and
+/// podUID in the names of files and cgroups.
 fn contained_uid(text: &str) -> Option<Key> {
     let parts = text.split(['/', '_', '(', ')']).map(|part| part.strip_prefix("pod").unwrap_or(part));
     parts.into_iter().find(|part| is_uid(part)).map(|uid| Key::PodUid(uid.to_owned()))
@@ -142,8 +144,9 @@ fn key_of_path(path: &str) -> Option<Key> {
     complete_id(path).map(container).or_else(|| contained_uid(path))
 }
 
-/// Returns the name of the container to which a log or a directory of the kubelet belongs. If it is a log, also which
-/// run of the container has written it: 0 before the first restart. A volume belongs to no container.
+/// Returns the name of the container to which a log or a directory of the kubelet belongs. If it is a log,
+/// also which run of the container has written it: 0 before the first restart. A volume belongs to no
+/// container.
 pub(super) fn container_of_path(path: &str) -> Option<(&str, Option<i32>)> {
     let mut parts = path.split('/').skip_while(|part| contained_uid(part).is_none());
     let directory_of_pod = parts.next()?;
@@ -158,8 +161,8 @@ pub(super) fn container_of_path(path: &str) -> Option<(&str, Option<i32>)> {
     }
 }
 
-/// Finds a container ID in the name of a log, such as POD_NAMESPACE_CONTAINER-ID.log, or of a systemd unit, such as
-/// cri-containerd-ID.scope.
+/// Finds a container ID in the name of a log, such as POD_NAMESPACE_CONTAINER-ID.log, or of a systemd unit,
+/// such as cri-containerd-ID.scope.
 fn complete_id(text: &str) -> Option<&str> {
     text.split(['/', '-', '.']).find(|part| part.len() == ID_CHARS && is_hex(part))
 }
@@ -173,7 +176,8 @@ fn container(text: &str) -> Key {
     Key::ContainerId(id.to_owned())
 }
 
-/// Whether a text is the path of a cgroup, a line of `/proc/PID/cgroup`, or the kernel's message about an OOM kill.
+/// Whether a text is the path of a cgroup, a line of `/proc/PID/cgroup`, or the kernel's message about an OOM
+/// kill.
 fn is_cgroup(text: &str) -> bool {
     let is_line = text.contains(":/") && !text.contains("://");
     // The paths of logs and volumes contain names that users choose.

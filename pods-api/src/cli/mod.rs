@@ -1,4 +1,5 @@
-//! The client commands: `get`, `lookup`, `annotate`, `whoami`, `doctor`, `kubeconfig`, `inject`, `version` and `completion`.
+//! The client commands: `get`, `lookup`, `annotate`, `whoami`, `doctor`, `kubeconfig`, `inject`, `version`
+//! and `completion`.
 //!
 //! `get pods` and `get containers` also work with the kubelet's own Pods API. Each command uses one thread.
 
@@ -97,8 +98,9 @@ struct ServerAddress {
     socket: Option<PathBuf>,
 }
 
-/// Runs a client command, and prints its error. Returns 0 after success, 64 for an invalid command line, and 1 for any
-/// other error. `program` returns the definition of the whole command line, which the manual pages are made from.
+/// Runs a client command, and prints its error. Returns 0 after success, 64 for an invalid command line, and
+/// 1 for any other error. `program` returns the definition of the whole command line, which the manual pages
+/// are made from.
 #[must_use]
 pub fn run(command: Command, program: impl FnOnce() -> clap::Command) -> ExitCode {
     let outcome = match command {
@@ -128,8 +130,8 @@ fn exit_code(outcome: Result<(), ClientError>) -> ExitCode {
     }
 }
 
-/// Runs `work` on this thread, and the connection on another one. The server closes a connection that is not read, and
-/// this thread blocks while a pager does not read the output.
+/// Runs `work` on this thread, and the connection on another one. The server closes a connection that is not
+/// read, and this thread blocks while a pager does not read the output.
 fn in_runtime<T>(work: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(work)
 }

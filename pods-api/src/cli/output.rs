@@ -261,8 +261,8 @@ impl Printer {
         })
     }
 
-    /// Formats one line for each object. Adds the header before the first line of all. `types` are those of the watch
-    /// events, and empty for a list.
+    /// Formats one line for each object. Adds the header before the first line of all. `types` are those of
+    /// the watch events, and empty for a list.
     fn lines<'a, T: Printable + 'a>(
         &mut self,
         types: &[EventType],

@@ -1,10 +1,10 @@
 //! Requests pods from a server and decodes them.
 //!
-//! Each request names the namespace and the needed fields in its metadata, and pods-api sends only those. The kubelet
-//! ignores the metadata and sends whole pods of every namespace, so the client applies both again.
+//! Each request names the namespace and the needed fields in its metadata, and pods-api sends only those. The
+//! kubelet ignores the metadata and sends whole pods of every namespace, so the client applies both again.
 //!
-//! Only the client applies the selectors. The Pods API cannot select by fields, and its watches do not send the new state
-//! of a pod whose labels no longer match.
+//! Only the client applies the selectors. The Pods API cannot select by fields, and its watches do not send
+//! the new state of a pod whose labels no longer match.
 
 use std::collections::BTreeSet;
 
@@ -135,8 +135,8 @@ impl PodClient {
     fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         let mut set = |name: &'static str, value: &str| {
-            // Only the namespace can be invalid, and an invalid namespace has no pods. Without this entry, the server
-            // sends the pods of all namespaces, and `selects` rejects them.
+            // Only the namespace can be invalid, and an invalid namespace has no pods. Without this entry,
+            // the server sends the pods of all namespaces, and `selects` rejects them.
             if let Ok(value) = value.parse() {
                 request.metadata_mut().insert(name, value);
             }

@@ -9,7 +9,8 @@ use procfs::process::Process;
 
 use crate::source::kernel::{CgroupRoot, FirstProcess, PodPath};
 
-/// Returns each container whose processes the caller can see, with the PID and the namespaces of the oldest one.
+/// Returns each container whose processes the caller can see, with the PID and the namespaces of the oldest
+/// one.
 pub(super) fn visible_containers() -> Vec<Container> {
     let mut found: Vec<_> = processes()
         .filter_map(|process| {

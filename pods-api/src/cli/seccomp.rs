@@ -1,5 +1,5 @@
-//! `install-seccomp-profile`: writes the server's seccomp profile to the node. An init container runs this command,
-//! because the kubelet reads profiles only from the node, and the image has no other program.
+//! `install-seccomp-profile`: writes the server's seccomp profile to the node. An init container runs this
+//! command, because the kubelet reads profiles only from the node, and the image has no other program.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -50,10 +50,11 @@ impl InstallSeccompProfile {
         code
     }
 
-    /// Returns the name of the file. It depends on the content, so that two versions can run during an upgrade.
+    /// Returns the name of the file. It depends on the content, so that two versions can run during an
+    /// upgrade.
     fn install(&self) -> Result<String, InstallError> {
-        // The kubelet creates a directory for each container before it starts. With a wrong root directory, it mounts
-        // a new and empty one.
+        // The kubelet creates a directory for each container before it starts. With a wrong root directory,
+        // it mounts a new and empty one.
         let containers = fs::read_dir(&self.containers);
         if containers.map_err(|error| InstallError::Read(self.containers.clone(), error))?.next().is_none() {
             return Err(InstallError::OtherRootDirectory);

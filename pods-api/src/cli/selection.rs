@@ -79,7 +79,8 @@ pub(super) struct PodSelection {
 }
 
 impl PodSelection {
-    /// The namespace of the selected pods. `None` if they can be in several: a UID selects a pod of any namespace.
+    /// The namespace of the selected pods. `None` if they can be in several: a UID selects a pod of any
+    /// namespace.
     pub(super) fn namespace(&self) -> Option<&str> {
         let own = self.own_namespace();
         let mut namespaces = self.names.iter().map(|name| match name {
@@ -131,8 +132,8 @@ impl PodSelection {
         }
     }
 
-    /// Returns the UIDs of pods that are being deleted and whose name now stands for another pod, as for kubectl. This
-    /// happens when a static pod is edited. Pods that the user named by UID are not among them.
+    /// Returns the UIDs of pods that are being deleted and whose name now stands for another pod, as for
+    /// kubectl. This happens when a static pod is edited. Pods that the user named by UID are not among them.
     pub(super) fn replaced<'a>(&self, pods: impl Iterator<Item = &'a ObjectMeta>) -> HashSet<String> {
         let is_by_name = |meta: &ObjectMeta| {
             self.position(meta).is_some_and(|position| matches!(self.names[position], NamedPod::Name { .. }))

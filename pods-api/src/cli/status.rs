@@ -1,7 +1,7 @@
 //! Requests the status of the server, from its admin listener or through its socket.
 //!
-//! The admin listener comes first: every user of the node can ask it, and it answers even if the socket does not. Only
-//! the socket can be reached from another network namespace, such as that of a pod.
+//! The admin listener comes first: every user of the node can ask it, and it answers even if the socket does
+//! not. Only the socket can be reached from another network namespace, such as that of a pod.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -33,8 +33,8 @@ const NO_LISTENER: [&str; 2] = ["none", "off"];
 /// Where to ask for the status.
 #[derive(Debug, Args)]
 pub(super) struct StatusAddress {
-    /// The server's admin listener [default: 127.0.0.1:9477 with the default socket]. Without one, the command asks
-    /// through the socket
+    /// The server's admin listener [default: 127.0.0.1:9477 with the default socket]. Without one, the
+    /// command asks through the socket
     #[arg(long = "admin", env = "PODS_API_ADMIN", value_name = "ADDRESS", value_parser = parse_address)]
     address: Option<String>,
     /// UNIX socket of the server
@@ -83,7 +83,8 @@ impl StatusAddress {
 
 /// Prints a note for each source that does not answer the server, because pods can then be out of date.
 pub(super) async fn note_failing_sources(channel: Channel) -> Result<(), ClientError> {
-    // The notes are optional, so the command does not wait for the rate limit. The kubelet does not have this call.
+    // The notes are optional, so the command does not wait for the rate limit. The kubelet does not have this
+    // call.
     let answer = timeout(NOTE_TIMEOUT, NodeClient::new(channel).status(StatusRequest {})).await;
     let Ok(Ok(answer)) = answer else { return Ok(()) };
     let status: ServerStatus = answer.into_inner().into();

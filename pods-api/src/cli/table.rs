@@ -34,7 +34,8 @@ impl AlignedTable {
     }
 }
 
-/// Escapes control characters. A pod chooses its messages and annotations, and must not control the reader's terminal.
+/// Escapes control characters. A pod chooses its messages and annotations, and must not control the reader's
+/// terminal.
 fn printable(cell: &str) -> String {
     let mut text = String::with_capacity(cell.len());
     for character in cell.chars() {

@@ -1,8 +1,9 @@
-//! The columns in which kubectl shows a pod, for `pods-api get pods` and for the tables of the Kubernetes API.
+//! The columns in which kubectl shows a pod, for `pods-api get pods` and for the tables of the Kubernetes
+//! API.
 //!
-//! STATUS, READY and RESTARTS follow kubectl's rules, so that both tools show the same text for the same pod. The
-//! one exception is a container that waits without a reason. A column shows `-` if the caller's access rule hides the
-//! fields that it is computed from.
+//! STATUS, READY and RESTARTS follow kubectl's rules, so that both tools show the same text for the same pod.
+//! The one exception is a container that waits without a reason. A column shows `-` if the caller's access
+//! rule hides the fields that it is computed from.
 
 use k8s::api::core::v1::{
     ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodIp, PodSpec, PodStatus,
@@ -55,8 +56,8 @@ const STATUS: usize = 3;
 pub(crate) struct PodRow([String; COLUMNS.len()]);
 
 impl PodRow {
-    /// Computes the cells of `pod`. `now` is in seconds since the Unix epoch. Cells that need fields outside of
-    /// `visible` show `-`.
+    /// Computes the cells of `pod`. `now` is in seconds since the Unix epoch. Cells that need fields outside
+    /// of `visible` show `-`.
     pub(crate) fn new(pod: &Pod, now: i64, visible: &Mask) -> Self {
         let default_meta = ObjectMeta::default();
         let default_spec = PodSpec::default();
@@ -194,7 +195,8 @@ impl PodSummary {
             if let Some(reason) = waiting_reason(container) {
                 reason.clone_into(&mut self.status);
             } else if container.state.as_ref().is_some_and(|state| state.waiting.is_some()) {
-                // The container is created, but has not started. kubectl would show the phase, often `Running`.
+                // The container is created, but has not started. kubectl would show the phase, often
+                // `Running`.
                 "ContainerCreating".clone_into(&mut self.status);
             } else if let Some(state) = terminated(container.state.as_ref()) {
                 self.status = exit_reason(state);
@@ -268,8 +270,9 @@ fn is_true(status: &PodStatus, condition: &str) -> bool {
 
 /// Returns when the pod was created.
 ///
-/// A static pod has no `creationTimestamp`. It was created when the kubelet read its manifest. But a restarted kubelet
-/// reads the manifest again: if a container started before that time, the earliest known start counts instead.
+/// A static pod has no `creationTimestamp`. It was created when the kubelet read its manifest. But a
+/// restarted kubelet reads the manifest again: if a container started before that time, the earliest known
+/// start counts instead.
 pub(crate) fn creation_time(pod: &Pod) -> Option<i64> {
     let metadata = pod.metadata.as_ref();
     if let Some(created) = seconds(metadata.and_then(|metadata| metadata.creation_timestamp.as_ref())) {

@@ -8,7 +8,8 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use crate::access::Rule;
 use crate::source::kernel::CgroupRoot;
 
-/// Parses the path of a UNIX socket. Accepts an address like `unix:///run/...`, too, as crictl and gRPC clients do.
+/// Parses the path of a UNIX socket. Accepts an address like `unix:///run/...`, too, as crictl and gRPC
+/// clients do.
 pub(crate) fn socket_parser() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(|path| {
         let without_scheme = path.to_str().and_then(|text| text.strip_prefix("unix://")).map(PathBuf::from);
@@ -26,8 +27,8 @@ pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
     Err(format!("{reason}; give one like 0600 or 0660"))
 }
 
-/// Parses an access rule. Rejects an empty one: it is probably a variable without its value, and must neither admit nor
-/// reject all callers.
+/// Parses an access rule. Rejects an empty one: it is probably a variable without its value, and must neither
+/// admit nor reject all callers.
 pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
     if text.trim().is_empty() {
         return Err(
@@ -38,8 +39,9 @@ pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
     text.parse().map_err(|error: <Rule as std::str::FromStr>::Err| error.to_string())
 }
 
-/// Parses an address of this node. Accepts an IPv6 address without brackets, because that is what Kubernetes puts into
-/// `status.hostIP`. The address must be a single one, because it is written into the certificate and the kubeconfig.
+/// Parses an address of this node. Accepts an IPv6 address without brackets, because that is what Kubernetes
+/// puts into `status.hostIP`. The address must be a single one, because it is written into the certificate
+/// and the kubeconfig.
 pub(super) fn parse_node_address(text: &str) -> Result<SocketAddr, String> {
     let without_brackets = || {
         let (address, port) = text.rsplit_once(':')?;

@@ -48,8 +48,8 @@ pub struct StandbyArgs {
 }
 
 impl StandbyArgs {
-    /// Removes what the standby does not use from a command line of `pods-api standby`. Returns the arguments that `serve`
-    /// does not know either, without what follows a `=`.
+    /// Removes what the standby does not use from a command line of `pods-api standby`. Returns the arguments
+    /// that `serve` does not know either, without what follows a `=`.
     pub fn remove_unused(arguments: &mut Vec<OsString>) -> Vec<String> {
         if arguments.get(1).is_none_or(|command| command != "standby") {
             return Vec::new();

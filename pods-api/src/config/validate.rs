@@ -127,7 +127,8 @@ impl ServeArgs {
     }
 }
 
-/// Checks the log filter. The parser takes a mistyped level for the name of a target, which then logs nothing.
+/// Checks the log filter. The parser takes a mistyped level for the name of a target, which then logs
+/// nothing.
 fn check_log_filter(filter: &str) -> Result<(), ConfigError> {
     let is_level = |part: &&str| part.contains('=') || part.parse::<LevelFilter>().is_ok();
     let reason = match filter.parse::<Targets>() {
@@ -145,10 +146,11 @@ fn absolute(path: PathBuf) -> PathBuf {
     std::path::absolute(&path).unwrap_or(path)
 }
 
-/// Returns the path or address in a flag, or `default` without the flag. `None` if the flag is `off` or `none`.
+/// Returns the path or address in a flag, or `default` without the flag. `None` if the flag is `off` or
+/// `none`.
 ///
-/// Without the flag, only a server with the default socket uses `default`. A server with another socket is probably a
-/// trial beside the one that serves the node, and they cannot share the path or address.
+/// Without the flag, only a server with the default socket uses `default`. A server with another socket is
+/// probably a trial beside the one that serves the node, and they cannot share the path or address.
 fn optional<'a>(flag: Option<&'a str>, default: &'a str, socket: &Path) -> Option<&'a str> {
     match flag {
         Some("off" | "none") => None,
@@ -177,7 +179,8 @@ fn kubernetes_socket(flag: Option<&str>, socket: &Path) -> Result<Option<PathBuf
     }
 }
 
-/// Returns the sockets on which to look for a container runtime. Accepts a path, or an endpoint like `unix:///run/...`.
+/// Returns the sockets on which to look for a container runtime. Accepts a path, or an endpoint like
+/// `unix:///run/...`.
 fn cri_sockets(text: &str) -> Result<Option<Vec<PathBuf>>, ConfigError> {
     let path = match text {
         "none" | "off" => return Ok(None),

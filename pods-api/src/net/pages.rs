@@ -1,12 +1,12 @@
 //! Memory that a socket can send without a copy.
 //!
-//! A socket that has a reference to a page reads it when the client reads, and nothing reports when that was. The
-//! allocator could have given the memory to the answer for another caller by then. So such bytes are in mappings of
-//! their own, in which **each byte is written only once**. After a mapping is removed, the kernel keeps each page until
-//! no socket refers to it.
+//! A socket that has a reference to a page reads it when the client reads, and nothing reports when that was.
+//! The allocator could have given the memory to the answer for another caller by then. So such bytes are in
+//! mappings of their own, in which **each byte is written only once**. After a mapping is removed, the kernel
+//! keeps each page until no socket refers to it.
 //!
-//! The bytes travel as ordinary [`Bytes`], which other modules can slice and queue. The transport recognizes them by
-//! their address, with [`SealedPages`].
+//! The bytes travel as ordinary [`Bytes`], which other modules can slice and queue. The transport recognizes
+//! them by their address, with [`SealedPages`].
 
 #![allow(unsafe_code, reason = "maps memory")]
 
@@ -76,8 +76,8 @@ impl AppendOnlyPages {
             return None;
         }
         let offset = self.length;
-        // SAFETY: the target is within the mapping, as just checked. No slice refers to the bytes after `length`, so
-        // they do not overlap the source.
+        // SAFETY: the target is within the mapping, as just checked. No slice refers to the bytes after
+        // `length`, so they do not overlap the source.
         unsafe { self.start.wrapping_add(offset).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
         self.length += bytes.len();
         Some(&self.written()[offset..])
@@ -149,7 +149,8 @@ impl SealedPages {
     }
 }
 
-/// Joins the parts in a mapping of their own. If they are too short for that, or it fails, uses the allocator.
+/// Joins the parts in a mapping of their own. If they are too short for that, or it fails, uses the
+/// allocator.
 pub(crate) fn concat_in_pages(parts: &[impl AsRef<[u8]>]) -> Bytes {
     if parts.iter().map(|part| part.as_ref().len()).sum::<usize>() < MIN_SEALED_BYTES {
         concat(parts)

@@ -1,8 +1,9 @@
 //! A TCP address and its listening socket, which can come from another server and go on to the next one.
 //!
-//! The server shares its TLS port with the standby, which listens at the wildcard address. The kernel prefers the socket
-//! with the specific address, so the standby gets connections only while the server does not listen. During an
-//! upgrade, two standbys listen at the wildcard address, and the kernel divides these connections between them.
+//! The server shares its TLS port with the standby, which listens at the wildcard address. The kernel prefers
+//! the socket with the specific address, so the standby gets connections only while the server does not
+//! listen. During an upgrade, two standbys listen at the wildcard address, and the kernel divides these
+//! connections between them.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -55,8 +56,8 @@ impl TcpPort {
         self.is_shared && self.lock().is_none() && has_listener(wildcard_of(self.address)).unwrap_or(false)
     }
 
-    /// Whether another socket listens at exactly this address, and so gets a part of the connections. The kernel allows
-    /// that for a shared port, if the socket belongs to the same user and has `SO_REUSEPORT`.
+    /// Whether another socket listens at exactly this address, and so gets a part of the connections. The
+    /// kernel allows that for a shared port, if the socket belongs to the same user and has `SO_REUSEPORT`.
     pub(crate) fn has_rival(&self) -> bool {
         self.is_shared && listeners(self.address()).is_ok_and(|listeners| listeners.len() > 1)
     }
@@ -111,7 +112,8 @@ impl TcpPort {
         self.is_shared && (self.may_join || matches!(has_listener(self.address), Ok(false)))
     }
 
-    /// Uses the socket of another server if it has this address. Otherwise closes it, and returns its address.
+    /// Uses the socket of another server if it has this address. Otherwise closes it, and returns its
+    /// address.
     pub(crate) fn adopt(&self, socket: OwnedFd) -> Option<SocketAddr> {
         let socket = TcpListener::from(socket);
         let bound = socket.local_addr().ok()?;
@@ -176,7 +178,8 @@ pub(crate) fn listeners(address: SocketAddr) -> io::Result<Vec<u64>> {
     let wanted = address_in_table(address);
 
     let mut inodes = Vec::new();
-    // Listening sockets come first. With small reads, the kernel does not go through all connections of the node.
+    // Listening sockets come first. With small reads, the kernel does not go through all connections of the
+    // node.
     for line in BufReader::with_capacity(128, File::open(table)?).lines().skip(1) {
         let line = line?;
         let columns: Vec<_> = line.split_whitespace().take(10).collect();

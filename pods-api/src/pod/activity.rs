@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The store's thread writes this, and the `upstream` thread reads it. Relaxed, because the next read is soon enough.
+/// The store's thread writes this, and the `upstream` thread reads it. Relaxed, because the next read is soon
+/// enough.
 #[derive(Debug, Default)]
 pub(crate) struct ApiServerActivity {
     is_connected: AtomicBool,
@@ -21,7 +22,8 @@ impl ApiServerActivity {
         self.has_changes.store(true, Ordering::Relaxed);
     }
 
-    /// Whether there may have been such a change since the last call. Without the API server, that is always possible.
+    /// Whether there may have been such a change since the last call. Without the API server, that is always
+    /// possible.
     pub(crate) fn take_changes(&self) -> bool {
         self.has_changes.swap(false, Ordering::Relaxed) || !self.is_connected.load(Ordering::Relaxed)
     }

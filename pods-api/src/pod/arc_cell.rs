@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-/// Holds the newest value in an [`Arc`]. In loom models a mutex replaces arc-swap, which loom does not support.
+/// Holds the newest value in an [`Arc`]. In loom models a mutex replaces arc-swap, which loom does not
+/// support.
 #[derive(Debug)]
 pub struct ArcCell<T> {
     #[cfg(not(feature = "loom"))]
@@ -25,8 +26,8 @@ impl<T> ArcCell<T> {
         Self { value: arc_swap::ArcSwap::from_pointee(value) }
     }
 
-    /// Borrows the newest value, without a lock or a contended counter. For short reads only: to keep a value, use
-    /// [`ArcCell::load_full`].
+    /// Borrows the newest value, without a lock or a contended counter. For short reads only: to keep a
+    /// value, use [`ArcCell::load_full`].
     pub fn load(&self) -> ArcCellGuard<T> {
         self.value.load()
     }
@@ -41,8 +42,8 @@ impl<T> ArcCell<T> {
         self.value.store(value);
     }
 
-    /// Replaces the value with the result of `change`. For values with several writers: if another writer replaces the
-    /// value meanwhile, `change` is called again.
+    /// Replaces the value with the result of `change`. For values with several writers: if another writer
+    /// replaces the value meanwhile, `change` is called again.
     pub fn update(&self, mut change: impl FnMut(&T) -> T) {
         self.value.rcu(|value| change(value));
     }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Counts the bytes of all records in memory, also of those that only a watch log or a slow watch still needs.
+/// Counts the bytes of all records in memory, also of those that only a watch log or a slow watch still
+/// needs.
 ///
-/// Any thread can drop a record and so change the counter. The store's thread reads it, to enforce the memory limit.
+/// Any thread can drop a record and so change the counter. The store's thread reads it, to enforce the memory
+/// limit.
 #[derive(Debug, Clone, Default)]
 pub struct ByteMeter(Arc<AtomicUsize>);
 

@@ -1,10 +1,10 @@
 //! Some neighbouring pods, and their part of the encoded ListPodsResponse.
 //!
-//! After a change of one pod, only its chunk of the list is encoded again. Published chunks are immutable: the store's
-//! thread changes a copy.
+//! After a change of one pod, only its chunk of the list is encoded again. Published chunks are immutable:
+//! the store's thread changes a copy.
 //!
-//! Smaller chunks would make it slow to collect and send a list. Larger ones would take long to encode after each
-//! change. If two readers list a new chunk at the same time, both encode it, and neither waits.
+//! Smaller chunks would make it slow to collect and send a list. Larger ones would take long to encode after
+//! each change. If two readers list a new chunk at the same time, both encode it, and neither waits.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ use crate::wire::Mask;
 /// The maximum number of pods in a chunk. A change copies this many `Arc`s.
 pub(super) const MAX_PODS: usize = 64;
 
-/// The maximum size of a chunk in bytes, unless a single pod is larger. After a change, a list with a mask reads this much.
+/// The maximum size of a chunk in bytes, unless a single pod is larger. After a change, a list with a mask
+/// reads this much.
 pub(super) const MAX_BYTES: usize = 256 * 1024;
 
 /// Pods in UID order, each UID once.
@@ -88,7 +89,8 @@ impl Chunk {
         Some(cache.get(&self.records, layout))
     }
 
-    /// Evicts idle caches. `is_listed` is whether clients have got the bodies from the snapshot since the last sweep.
+    /// Evicts idle caches. `is_listed` is whether clients have got the bodies from the snapshot since the
+    /// last sweep.
     pub(super) fn sweep(&self, is_listed: bool) {
         if is_listed {
             self.bodies.idle.record_use();
@@ -139,8 +141,8 @@ impl Chunk {
         parts
     }
 
-    /// Splits off the upper half if the chunk exceeds its limits. The halves have about the same number of bytes,
-    /// because pods can differ very much in size.
+    /// Splits off the upper half if the chunk exceeds its limits. The halves have about the same number of
+    /// bytes, because pods can differ very much in size.
     fn split(&mut self) -> Option<Self> {
         let is_within_limits = self.records.len() <= MAX_PODS && self.bytes <= MAX_BYTES;
         if is_within_limits || self.records.len() < 2 {
@@ -169,8 +171,8 @@ impl Chunk {
         Some(upper)
     }
 
-    /// Whether this chunk and `next` should be joined. Together they are far below the limits, so that they are not
-    /// split again soon.
+    /// Whether this chunk and `next` should be joined. Together they are far below the limits, so that they
+    /// are not split again soon.
     pub(super) fn fits_with(&self, next: &Self) -> bool {
         self.records.len() + next.records.len() <= MAX_PODS / 2 && self.bytes + next.bytes <= MAX_BYTES / 2
     }

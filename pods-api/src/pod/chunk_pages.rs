@@ -1,9 +1,11 @@
 //! The whole pods of a chunk in pages, which sockets send without a copy.
 //!
-//! New pages cost more than a copy into a socket, so they must outlast changes. A reader writes only the pods that have
-//! changed, into a mapping of their own. When the old states waste too much memory, it writes all pods again.
+//! New pages cost more than a copy into a socket, so they must outlast changes. A reader writes only the pods
+//! that have changed, into a mapping of their own. When the old states waste too much memory, it writes all
+//! pods again.
 //!
-//! All versions of a chunk share one cache, so an old snapshot keeps no pages here. No reader waits for another.
+//! All versions of a chunk share one cache, so an old snapshot keeps no pages here. No reader waits for
+//! another.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,7 +18,8 @@ use super::idle::IdleCountdown;
 use super::record::Record;
 use crate::net::pages::seal;
 
-/// So many initial syncs get copies before the next one writes pages. Unlike a list, a sync is rarely repeated.
+/// So many initial syncs get copies before the next one writes pages. Unlike a list, a sync is rarely
+/// repeated.
 const COPIED_SYNCS: u32 = 2;
 
 /// What the pages contain for each pod.
@@ -143,8 +146,8 @@ impl PagedPods {
         Some(Self { pods, added_bytes, first_bytes: self.first_bytes })
     }
 
-    /// Returns the bytes of the pod with this index, and of the pods that follow it in memory within `max_bytes`. Also
-    /// returns the number of these pods.
+    /// Returns the bytes of the pod with this index, and of the pods that follow it in memory within
+    /// `max_bytes`. Also returns the number of these pods.
     pub(super) fn run(&self, index: usize, max_bytes: usize) -> Option<(Bytes, usize)> {
         let start = self.pods.get(index)?.range.start;
         let mut runs = self.pods[index..]

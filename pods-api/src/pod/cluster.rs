@@ -6,15 +6,18 @@ use tokio::sync::watch;
 
 use super::{Namespace, NodeUid};
 
-/// The Node, the namespaces, and the state of the source. The thread `apiserver` sends this on a watch channel, and the thread `http` reads it.
+/// The Node, the namespaces, and the state of the source. The thread `apiserver` sends this on a watch
+/// channel, and the thread `http` reads it.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterFacts {
     /// `None` until the source has read the Node. After `kubeadm reset`, it changes with the cluster.
     pub(crate) node_uid: Option<NodeUid>,
-    /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the first list.
+    /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the
+    /// first list.
     pub(crate) namespaces: Option<BTreeSet<Namespace>>,
     pub(crate) feed: PodFeed,
-    /// The source has sent all changes of pods up to this resource version. 0 before the first list. Its changes wake no reader.
+    /// The source has sent all changes of pods up to this resource version. 0 before the first list. Its
+    /// changes wake no reader.
     pub(crate) pods_version: u64,
     /// How many attempts to watch have ended.
     pub(crate) attempts: u64,

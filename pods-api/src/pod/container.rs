@@ -1,5 +1,5 @@
-//! The containers and sandboxes of a pod: those in its status, those that only the runtime reports, and the most
-//! recently removed ones.
+//! The containers and sandboxes of a pod: those in its status, those that only the runtime reports, and the
+//! most recently removed ones.
 
 use std::sync::Arc;
 
@@ -8,8 +8,9 @@ use smallvec::SmallVec;
 use super::id::ContainerId;
 use crate::wire::PodView;
 
-/// The number of removed containers that stay known, so that the ID in an old log message still leads to its pod. The
-/// kubelet starts a failing container again at most every five minutes, so these cover more than two hours.
+/// The number of removed containers that stay known, so that the ID in an old log message still leads to its
+/// pod. The kubelet starts a failing container again at most every five minutes, so these cover more than two
+/// hours.
 const MAX_REMOVED: usize = 32;
 
 /// A container or sandbox of a pod.

@@ -1,7 +1,8 @@
-//! Measures the time from the exit of a container to the first event that shows it. Runs on the store's thread.
+//! Measures the time from the exit of a container to the first event that shows it. Runs on the store's
+//! thread.
 //!
-//! The time of an exit comes from the kernel or the container runtime. That in a status has only whole seconds.
-//! Hints of the kernel have no time, so their delay begins when the thread `runtime` receives them.
+//! The time of an exit comes from the kernel or the container runtime. That in a status has only whole
+//! seconds. Hints of the kernel have no time, so their delay begins when the thread `runtime` receives them.
 
 use std::time::SystemTime;
 

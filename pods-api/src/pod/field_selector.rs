@@ -1,7 +1,8 @@
 //! Field selectors in Kubernetes' syntax.
 //!
-//! `field=value`, `field==value` and `field!=value`, joined by commas that mean "and". A backslash before a comma, an
-//! equals sign or a backslash makes it a part of the value. The fields are those that the API server offers for pods.
+//! `field=value`, `field==value` and `field!=value`, joined by commas that mean "and". A backslash before a
+//! comma, an equals sign or a backslash makes it a part of the value. The fields are those that the API
+//! server offers for pods.
 
 use std::cell::LazyCell;
 
@@ -88,8 +89,8 @@ impl FieldSelector {
         self.0.iter().map(|requirement| FIELDS[requirement.field].0)
     }
 
-    /// The paths of the fields whose values the selection reveals. Omits `spec.nodeName`: all pods have the same value,
-    /// and most agents select by it.
+    /// The paths of the fields whose values the selection reveals. Omits `spec.nodeName`: all pods have the
+    /// same value, and most agents select by it.
     pub fn paths(&self) -> impl Iterator<Item = &'static str> {
         self.compared_paths().filter(|path| *path != NODE_NAME)
     }
@@ -114,8 +115,8 @@ impl FieldSelector {
         self.matches_on_node(pod, || None)
     }
 
-    /// Like [`FieldSelector::matches`], for a caller that may know the pod's `spec.nodeName`. Most agents select by
-    /// nothing else, and to parse each pod would take a third of a list's CPU time.
+    /// Like [`FieldSelector::matches`], for a caller that may know the pod's `spec.nodeName`. Most agents
+    /// select by nothing else, and to parse each pod would take a third of a list's CPU time.
     pub(super) fn matches_on_node<'a>(&self, pod: &[u8], node_name: impl Fn() -> Option<&'a [u8]>) -> bool {
         let pod = LazyCell::new(|| PodView::parse(pod).unwrap_or_default());
         self.0.iter().all(|FieldRequirement { field, value, is_negated }| {

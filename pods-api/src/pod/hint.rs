@@ -1,5 +1,5 @@
-//! Hints to read something from the container runtime. The module `kernel` sends them to the module `runtime`, which
-//! names the processes to watch.
+//! Hints to read something from the container runtime. The module `kernel` sends them to the module
+//! `runtime`, which names the processes to watch.
 
 use std::fmt::Debug;
 
@@ -24,7 +24,7 @@ pub enum RuntimeHint {
     OutOfMemory(ContainerId),
     /// Every container may have changed, because events were lost.
     Everything,
-    /// The kubelet knows a container of this pod that the runtime has not shown. The store needs the pod even if it has
-    /// not changed.
+    /// The kubelet knows a container of this pod that the runtime has not shown. The store needs the pod even
+    /// if it has not changed.
     UnknownContainer(PodUid),
 }

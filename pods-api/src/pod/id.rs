@@ -87,8 +87,8 @@ impl Namespace {
     }
 }
 
-/// A process ID (tgid) in this server's PID namespace. Never 0, which the kernel reports for a process that this
-/// namespace does not have.
+/// A process ID (tgid) in this server's PID namespace. Never 0, which the kernel reports for a process that
+/// this namespace does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pid(NonZeroU32);
 
@@ -110,7 +110,8 @@ impl fmt::Display for Pid {
     }
 }
 
-/// A cgroup's ID in the kernel: the inode number of its cgroup2 directory. `bpf_get_current_cgroup_id` returns it.
+/// A cgroup's ID in the kernel: the inode number of its cgroup2 directory. `bpf_get_current_cgroup_id`
+/// returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CgroupId(pub u64);
 
@@ -132,15 +133,15 @@ impl fmt::Display for Revision {
 
 /// The first eight bytes of a UID as a number. Different prefixes have the same order as their UIDs.
 ///
-/// The prefixes of a chunk are next to each other in memory, so searches compare them first. Only if two are equal, a
-/// search reads the UIDs themselves. That is rare: the first eight bytes of UIDs are random.
+/// The prefixes of a chunk are next to each other in memory, so searches compare them first. Only if two are
+/// equal, a search reads the UIDs themselves. That is rare: the first eight bytes of UIDs are random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct UidPrefix(u64);
 
 impl UidPrefix {
     pub(super) fn of(uid: &str) -> Self {
-        // Zeros fill up a shorter UID. Zero is the smallest byte, so the UID sorts before all longer ones that begin
-        // with it.
+        // Zeros fill up a shorter UID. Zero is the smallest byte, so the UID sorts before all longer ones
+        // that begin with it.
         let mut prefix = [0; 8];
         let len = uid.len().min(prefix.len());
         prefix[..len].copy_from_slice(&uid.as_bytes()[..len]);

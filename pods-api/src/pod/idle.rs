@@ -6,11 +6,12 @@ use std::time::Duration;
 /// The time between two sweeps, in which the control thread evicts idle caches.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A cache is evicted by this sweep after its last use: after 40 to 50 s. So it stays for a client that lists every 30 s.
+/// A cache is evicted by this sweep after its last use: after 40 to 50 s. So it stays for a client that lists
+/// every 30 s.
 pub(crate) const IDLE_SWEEPS: u8 = 5;
 
-/// The sweeps that a cache has left. Readers reset it, and the control thread counts down. The operations are relaxed,
-/// because an early eviction only costs time.
+/// The sweeps that a cache has left. Readers reset it, and the control thread counts down. The operations are
+/// relaxed, because an early eviction only costs time.
 #[derive(Debug, Default)]
 pub(crate) struct IdleCountdown(AtomicU8);
 

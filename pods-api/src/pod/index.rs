@@ -1,8 +1,8 @@
 //! Finds pods by namespace and name, by address, by container ID, and by the label of agents.
 //!
-//! These are persistent sets: after a change, all but O(log n) nodes are shared with the published copy. Their elements
-//! are pairs of key and UID, because several pods can have the same name (while an old one terminates) or the same
-//! address (on the node's network).
+//! These are persistent sets: after a change, all but O(log n) nodes are shared with the published copy.
+//! Their elements are pairs of key and UID, because several pods can have the same name (while an old one
+//! terminates) or the same address (on the node's network).
 
 use std::net::IpAddr;
 

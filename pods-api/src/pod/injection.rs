@@ -11,7 +11,8 @@ pub(crate) const VIEW_LABEL: &str = "pods-api/view";
 /// A pod that has this volume is injected.
 pub(crate) const DIRECTORY_VOLUME: &str = "pods-api-serviceaccount";
 
-/// Tells the injected host alias from those of the pod's author. No host has such a name (RFC 6761, section 6.4).
+/// Tells the injected host alias from those of the pod's author. No host has such a name (RFC 6761, section
+/// 6.4).
 pub(crate) const ALIAS_MARKER: &str = "pods-api.invalid";
 
 /// The changes in one pod.

@@ -68,8 +68,8 @@ impl KubeletIdentity {
         self.seen_at().zip(ours).is_some_and(|(theirs, ours)| ours.duration_since(theirs) <= lead)
     }
 
-    /// Whether the kubelet can have made this pod from a manifest with these labels and annotations. The mirror may
-    /// have more of them, for example from a network plugin.
+    /// Whether the kubelet can have made this pod from a manifest with these labels and annotations. The
+    /// mirror may have more of them, for example from a network plugin.
     pub(super) fn is_made_from(&self, manifest: &ObjectMeta) -> bool {
         let has_all = |ours: &BTreeMap<String, String>, theirs: &BTreeMap<String, String>| {
             let is_own = |key: &str| !key.starts_with(RUNTIME_PREFIX) && !key.starts_with(CONFIG_PREFIX);

@@ -1,7 +1,7 @@
 //! Combines the pods of the sources with their state in the container runtime.
 //!
-//! When a source or the runtime reports a change, this collects what is known of the pod, and lets [`decide`] make its
-//! status. A pod that has left its source stays until its containers have ended.
+//! When a source or the runtime reports a change, this collects what is known of the pod, and lets [`decide`]
+//! make its status. A pod that has left its source stays until its containers have ended.
 //!
 //! The store's thread owns this state.
 
@@ -39,8 +39,8 @@ pub(super) struct LivePods {
     absent: Option<Arc<dyn LiveStatus>>,
     /// The last status that the kubelet reported for each pod.
     reported: HashMap<PodUid, Base>,
-    /// The encoded pods that clients got before a restart. `None` once the server is ready: until then, no client gets
-    /// the served ones.
+    /// The encoded pods that clients got before a restart. `None` once the server is ready: until then, no
+    /// client gets the served ones.
     pub(super) saved: Option<HashMap<PodUid, Bytes>>,
     /// What each served status was decided from, beside the pod and its report in `reported`.
     decided: HashMap<PodUid, DecisionInputs>,
@@ -48,7 +48,8 @@ pub(super) struct LivePods {
     disputes: BTreeMap<PodUid, Dispute>,
     /// Pods that have left their sources and whose containers still run.
     leaving: BTreeMap<PodUid, SourcePod>,
-    /// Pods that were terminating before a restart. The first list of the runtime shows whether they still run.
+    /// Pods that were terminating before a restart. The first list of the runtime shows whether they still
+    /// run.
     pub(super) saved_terminating: Vec<SourcePod>,
     pub(super) node_addresses: Arc<[IpAddr]>,
     pub(super) outage: Outage,
@@ -61,7 +62,8 @@ struct Dispute {
     end: Instant,
 }
 
-/// The inputs of a decision that this module keeps. [`decide`] gets them only from here, so a status stays valid while they are equal.
+/// The inputs of a decision that this module keeps. [`decide`] gets them only from here, so a status stays
+/// valid while they are equal.
 #[derive(Debug, PartialEq)]
 struct DecisionInputs {
     live: Option<SameAllocation>,
@@ -88,7 +90,8 @@ impl LivePods {
         Self { is_awaited, ..Self::default() }
     }
 
-    /// Stops waiting for the first list of the runtime, if other sources know the status of pods. Returns whether it did.
+    /// Stops waiting for the first list of the runtime, if other sources know the status of pods. Returns
+    /// whether it did.
     pub(super) fn stop_waiting(&mut self) -> bool {
         if !self.is_awaited || self.reported.is_empty() {
             return false;
@@ -97,7 +100,8 @@ impl LivePods {
         true
     }
 
-    /// Records whether the runtime has one of these pods of the sources. Returns whether it does for the first time.
+    /// Records whether the runtime has one of these pods of the sources. Returns whether it does for the
+    /// first time.
     pub(super) fn confirm<'a>(&mut self, mut pods: impl Iterator<Item = &'a SourcePod>) -> bool {
         if self.is_confirmed {
             return false;
@@ -129,7 +133,8 @@ impl LivePods {
         }
     }
 
-    /// The UIDs of the pods that the runtime has, and of those that are only served until their containers have ended.
+    /// The UIDs of the pods that the runtime has, and of those that are only served until their containers
+    /// have ended.
     pub(super) fn uids(&self) -> impl Iterator<Item = &PodUid> {
         self.statuses.keys().chain(self.leaving.keys())
     }
@@ -317,7 +322,8 @@ impl LivePods {
         self.disputes.values().map(|it| it.end).min()
     }
 
-    /// The pods that have waited long enough for a newer report. Decide them again, and call [`Self::end_disputes`].
+    /// The pods that have waited long enough for a newer report. Decide them again, and call
+    /// [`Self::end_disputes`].
     pub(super) fn overdue(&self, now: Instant) -> impl Iterator<Item = PodUid> {
         self.disputes.iter().filter(move |(_, it)| it.end <= now).map(|(uid, _)| uid.clone())
     }
@@ -367,7 +373,8 @@ fn status_if_relabelled<'a>(served: &'a Record, pod: &[u8]) -> Option<&'a [u8]> 
     if is_same { status_of(served) } else { None }
 }
 
-/// Returns the pod with a deletion timestamp. A pod without one gets the end of its grace period, which starts now.
+/// Returns the pod with a deletion timestamp. A pod without one gets the end of its grace period, which
+/// starts now.
 fn with_deletion_timestamp(pod: &Bytes, now: Now) -> Result<Bytes, DecodeError> {
     let view = PodView::parse(pod)?;
     if view.deletion_timestamp.is_some() {

@@ -1,7 +1,8 @@
-//! The trait object in which an [`Update`](super::Update) carries the state of a pod in the container runtime.
+//! The trait object in which an [`Update`](super::Update) carries the state of a pod in the container
+//! runtime.
 //!
-//! This crate puts only a [`RuntimeState`] there, and the store reads it as data. The rest of this file keeps programs
-//! working that implement [`LiveStatus::status`], or call it.
+//! This crate puts only a [`RuntimeState`] there, and the store reads it as data. The rest of this file keeps
+//! programs working that implement [`LiveStatus::status`], or call it.
 
 #![allow(deprecated, reason = "this file adapts the deprecated items")]
 
@@ -23,12 +24,14 @@ use super::writer::Now;
 
 /// The state of one pod in the container runtime.
 pub trait LiveStatus: Debug + Send + Sync {
-    /// Derives the pod's status, as an encoded PodStatus. `None` if that is not possible: the pod then keeps the status
-    /// that the kubelet reported. Must not depend on labels, nor on annotations other than that of static pods.
+    /// Derives the pod's status, as an encoded PodStatus. `None` if that is not possible: the pod then keeps
+    /// the status that the kubelet reported. Must not depend on labels, nor on annotations other than that of
+    /// static pods.
     #[deprecated(since = "0.3.0", note = "the store decides the status from the updates of `RuntimeSource`")]
     fn status(&self, inputs: &LiveInputs<'_>) -> Option<Bytes>;
 
-    /// The state as data, from which the store decides the status. `None` for implementations outside this crate.
+    /// The state as data, from which the store decides the status. `None` for implementations outside this
+    /// crate.
     fn runtime_state(&self) -> Option<&RuntimeState> {
         None
     }
@@ -36,7 +39,8 @@ pub trait LiveStatus: Debug + Send + Sync {
     /// Whether a sandbox or container of the pod may still run. The pod is served until none does.
     fn is_running(&self) -> bool;
 
-    /// Whether the kubelet's status is newer than this state, and has a running container that this state lacks.
+    /// Whether the kubelet's status is newer than this state, and has a running container that this state
+    /// lacks.
     fn has_missed_start(&self, _: &ReportedStatus) -> bool {
         false
     }

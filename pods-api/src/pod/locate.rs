@@ -1,5 +1,5 @@
-//! The interface through which Lookup finds the pod of a process, a cgroup or a container. The module `kernel`
-//! implements it.
+//! The interface through which Lookup finds the pod of a process, a cgroup or a container. The module
+//! `kernel` implements it.
 
 use std::fmt::Debug;
 use std::task::Waker;
@@ -7,7 +7,8 @@ use std::task::Waker;
 use super::id::{CgroupId, ContainerId, Pid, PodUid};
 use super::snapshot::Snapshot;
 
-/// The start of the reason if a cgroup may belong to a pod, but is not found. The libraries depend on it (docs/grpc.md).
+/// The start of the reason if a cgroup may belong to a pod, but is not found. The libraries depend on it
+/// (docs/grpc.md).
 pub(crate) const UNKNOWN_CGROUP: &str = "unknown cgroup";
 
 /// A pod, or one container of it.
@@ -32,8 +33,8 @@ pub enum Located {
 
 /// Finds pods by what the kernel knows of them. May read `/proc`, and does not block otherwise.
 pub trait Locate: Debug + Send + Sync {
-    /// Finds the pod in which a process runs, or ran a moment ago. Cgroup paths can contain a changed form of a UID;
-    /// `pods` shows which UID is meant.
+    /// Finds the pod in which a process runs, or ran a moment ago. Cgroup paths can contain a changed form of
+    /// a UID; `pods` shows which UID is meant.
     fn process(&self, pid: Pid, pods: &Snapshot) -> Located;
 
     /// Like [`Locate::process`], but never reads `/proc`. `None` if the kernel's maps do not have the answer.
@@ -50,7 +51,8 @@ pub trait Locate: Debug + Send + Sync {
     /// Returns up to `limit` containers and sandboxes whose IDs begin with `prefix`, in order.
     fn containers(&self, prefix: &str, limit: usize, pods: &Snapshot) -> Vec<PodLocation>;
 
-    /// Whether the kernel has reported a cgroup that searches do not find yet. The waker is woken when they do.
+    /// Whether the kernel has reported a cgroup that searches do not find yet. The waker is woken when they
+    /// do.
     fn is_behind(&self) -> bool {
         false
     }

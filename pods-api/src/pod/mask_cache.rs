@@ -1,7 +1,7 @@
 //! Caches answers next to the pods that they are made from.
 //!
-//! The first reader that needs an answer makes it. No reader waits for another, so concurrent readers can make the same
-//! answer twice.
+//! The first reader that needs an answer makes it. No reader waits for another, so concurrent readers can
+//! make the same answer twice.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use arc_swap::ArcSwapOption;
 use super::idle::IdleCountdown;
 use crate::wire::Mask;
 
-/// The number of masks whose answers are cached. A node has a few agents, each with its own mask. A cached answer is at
-/// most as large as the answer without a mask.
+/// The number of masks whose answers are cached. A node has a few agents, each with its own mask. A cached
+/// answer is at most as large as the answer without a mask.
 const MAX_MASKS: usize = 8;
 
-/// The answer with whole pods, and one for each of the last masks. A clone is empty, because chunks are cloned to be
-/// changed.
+/// The answer with whole pods, and one for each of the last masks. A clone is empty, because chunks are
+/// cloned to be changed.
 pub(crate) struct MaskCache<T> {
     /// The oldest first. Readers add answers, and the control thread evicts them.
     answers: ArcSwapOption<Vec<(Mask, T)>>,
@@ -41,13 +41,14 @@ impl<T: Clone> MaskCache<T> {
         if let Some(oldest) = masked_newest_first.nth(MAX_MASKS) {
             answers.remove(oldest);
         }
-        // This may drop an answer that another reader has stored meanwhile. It is made again when it is needed.
+        // This may drop an answer that another reader has stored meanwhile. It is made again when it is
+        // needed.
         self.answers.store(Some(Arc::new(answers)));
         answer
     }
 
-    /// Like [`Self::get_or_make`], but an idle cache does not keep the answer. Most agents list once and then watch, and new
-    /// memory for all pods would cost a third of that list.
+    /// Like [`Self::get_or_make`], but an idle cache does not keep the answer. Most agents list once and then
+    /// watch, and new memory for all pods would cost a third of that list.
     pub(crate) fn get_or_make_for_list(&self, mask: &Mask, make: impl FnOnce() -> T) -> T {
         if self.idle.is_idle() {
             self.idle.record_use();

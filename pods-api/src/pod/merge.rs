@@ -2,12 +2,12 @@
 //!
 //! The pods of each source are kept apart. What is served follows from them:
 //!
-//! - **A pod of the API server** exists as long as the API server has it, and its metadata and spec come from there. The
-//!   kubelet may list a pod that the API server has not reported yet. While the API server is not connected, a pod that
-//!   leaves the kubelet's list is gone. A pod that one of the two has dropped returns if that one reports it again. The
-//!   API server has the last word, see [`SourcePods::settle`].
-//! - **A static pod** is published by [`StaticPods`](super::static_pods::StaticPods) as a pod of the manifests. Here the
-//!   API server's mirror and the kubelet's list only provide its status.
+//! - **A pod of the API server** exists as long as the API server has it, and its metadata and spec come from
+//!   there. The kubelet may list a pod that the API server has not reported yet. While the API server is not
+//!   connected, a pod that leaves the kubelet's list is gone. A pod that one of the two has dropped returns
+//!   if that one reports it again. The API server has the last word, see [`SourcePods::settle`].
+//! - **A static pod** is published by [`StaticPods`](super::static_pods::StaticPods) as a pod of the
+//!   manifests. Here the API server's mirror and the kubelet's list only provide its status.
 //! - **The status that the kubelet reported** is chosen in [`base`].
 //!
 //! Pure: the store's thread calls it and applies the result.
@@ -29,7 +29,8 @@ use super::update::{SourceId, SourcePod};
 use crate::wire::PodView;
 use dropped::DroppedPods;
 
-/// How long the API server may take to send the changes that a new watch has missed, or that the kubelet has shown.
+/// How long the API server may take to send the changes that a new watch has missed, or that the kubelet has
+/// shown.
 pub(super) const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 /// The pods of every source.
@@ -43,7 +44,8 @@ pub(super) struct SourcePods {
     unreceived: Vec<PodUid>,
     api_server: SourceConnection,
     kubelet: SourceConnection,
-    /// Whether the node belongs to a cluster. Without credentials, the source `apiserver` runs, but never connects.
+    /// Whether the node belongs to a cluster. Without credentials, the source `apiserver` runs, but never
+    /// connects.
     pub(super) has_cluster: bool,
     /// The pods that one source has dropped, and that the other one has not reported yet.
     dropped: DroppedPods,
@@ -73,12 +75,13 @@ struct KnownPod {
     pod: SourcePod,
     /// Whether it comes from the kubelet's own configuration.
     is_static: bool,
-    /// Whether the other one of API server and kubelet has dropped the pod, so that this source seems to be behind.
+    /// Whether the other one of API server and kubelet has dropped the pod, so that this source seems to be
+    /// behind.
     is_dropped: bool,
     /// The last status that the kubelet reported through this source.
     status: Option<ReportedStatus>,
-    /// If this static pod was deleted and created again with the same UID, its encoded start time before. A late status
-    /// with this start time does not count.
+    /// If this static pod was deleted and created again with the same UID, its encoded start time before. A
+    /// late status with this start time does not count.
     deleted_start_time: Option<Bytes>,
 }
 
@@ -112,8 +115,8 @@ impl SourcePods {
         affected
     }
 
-    /// Uses saved pods in place of the API server's. Drops those that the kubelet no longer lists, because its list is
-    /// newer.
+    /// Uses saved pods in place of the API server's. Drops those that the kubelet no longer lists, because
+    /// its list is newer.
     pub(super) fn restore(&mut self, mut pods: Vec<SourcePod>, started: Instant) -> AffectedPods {
         if self.kubelet_has_api_pods() {
             pods.retain(|pod| is_static(&pod.pod) || self.pods_of(SourceId::Upstream).contains_key(&pod.uid));
@@ -170,7 +173,8 @@ impl SourcePods {
         self.affected(changed)
     }
 
-    /// Records that a source has a pod that it did not have. Returns whether the other source has dropped that pod.
+    /// Records that a source has a pod that it did not have. Returns whether the other source has dropped
+    /// that pod.
     fn record_arrival(&mut self, source: SourceId, uid: &PodUid, now: Instant) -> bool {
         let Some(other) = other_source(source) else { return false };
         if let Some(known) = self.pods[other as usize].get_mut(uid) {
@@ -346,8 +350,8 @@ impl SourcePods {
         self.known(source, uid).filter(|known| known.is_static).map(|known| &known.pod)
     }
 
-    /// Records that a pod was deleted. A static pod can be created again with the same UID. Then it must not get its
-    /// old status.
+    /// Records that a pod was deleted. A static pod can be created again with the same UID. Then it must not
+    /// get its old status.
     pub(super) fn record_deletion(&mut self, uid: &PodUid) {
         for source in [SourceId::ApiServer, SourceId::Upstream] {
             let known = self.pods[source as usize].get_mut(uid).filter(|known| known.is_static);

@@ -1,4 +1,5 @@
-//! Remembers the fields of served pods that the schema lacks. They show that the cluster is newer than this server.
+//! Remembers the fields of served pods that the schema lacks. They show that the cluster is newer than this
+//! server.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -14,7 +15,8 @@ const MAX_FIELDS: usize = 64;
 /// How many of them a message names.
 const NAMED_FIELDS: usize = 5;
 
-/// The message and the number of each such field since the start. The store's thread adds them, and any thread reads.
+/// The message and the number of each such field since the start. The store's thread adds them, and any
+/// thread reads.
 #[derive(Debug, Default)]
 pub(crate) struct NewerFields(Mutex<BTreeSet<(&'static str, u32)>>);
 

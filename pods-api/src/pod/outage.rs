@@ -1,10 +1,10 @@
 //! Keeps the readiness of a pod current while the kubelet's report of it cannot arrive.
 //!
-//! [`Outage::probing`] decides that for each pod. The main case is an *outage*: neither the API server nor the kubelet's
-//! Pods API answers, or the [`node`] shows that the kubelet is cut off. [`stage`] says when one begins and ends. Each
-//! decision about such a pod also plans its probes. The `readiness` thread gets them in an [`OutageReport`], runs them,
-//! and sends back each outcome. [`tally`] turns the outcomes into results, which are evidence for the next decision. The
-//! store's thread owns this state. No I/O and no clock.
+//! [`Outage::probing`] decides that for each pod. The main case is an *outage*: neither the API server nor
+//! the kubelet's Pods API answers, or the [`node`] shows that the kubelet is cut off. [`stage`] says when one
+//! begins and ends. Each decision about such a pod also plans its probes. The `readiness` thread gets them in
+//! an [`OutageReport`], runs them, and sends back each outcome. [`tally`] turns the outcomes into results,
+//! which are evidence for the next decision. The store's thread owns this state. No I/O and no clock.
 
 mod node;
 mod stage;
@@ -38,7 +38,8 @@ const MIRROR_TIME: Duration = Duration::from_secs(30);
 pub(crate) enum MissingReport {
     /// The Node's `Ready` is `Unknown`: the kubelet is dead or cut off.
     CutOff,
-    /// The pod has the node controller's mark, and the Node cannot be read. The kubelet may be dead or cut off.
+    /// The pod has the node controller's mark, and the Node cannot be read. The kubelet may be dead or cut
+    /// off.
     Marked,
     /// It is a static pod whose mirror is missing or has no status.
     NoMirror { has_sandbox: bool },
@@ -447,8 +448,8 @@ fn has_mark(base: Option<&Base>) -> bool {
     base.is_some_and(|base| base.origin != BaseOrigin::Kubelet && is_marked(&base.status.pod))
 }
 
-/// The readiness of the started containers in a report. Without a result, the container of a marked pod would keep the
-/// readiness that it was last shown with.
+/// The readiness of the started containers in a report. Without a result, the container of a marked pod would
+/// keep the readiness that it was last shown with.
 fn results_of_kubelet(report: &[u8]) -> Vec<ProbeResult> {
     let status = v1::PodStatus::decode(status_of(report).unwrap_or_default()).unwrap_or_default();
     let entries = status.init_container_statuses.iter().chain(&status.container_statuses);

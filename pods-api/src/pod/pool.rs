@@ -1,9 +1,9 @@
 //! Keeps one copy of each pod that waits for the store.
 //!
-//! The store gets a list only when it is complete. At a start, the saved pods, the API server's list and the kubelet's
-//! list all wait at once, and mostly have the same bytes. So each of their pods passes through the pool as soon as it
-//! is read, and equal pods get the same buffer. That buffer has the layout of a [`Record`](super::Record), so the
-//! store needs no copy either.
+//! The store gets a list only when it is complete. At a start, the saved pods, the API server's list and the
+//! kubelet's list all wait at once, and mostly have the same bytes. So each of their pods passes through the
+//! pool as soon as it is read, and equal pods get the same buffer. That buffer has the layout of a
+//! [`Record`](super::Record), so the store needs no copy either.
 //!
 //! The pool only saves memory: a pod that it does not find is copied. It keeps no pod in memory itself.
 
@@ -17,12 +17,13 @@ use super::record::encode_buffer;
 use super::snapshot::Snapshot;
 use crate::util::lock;
 
-/// The buffers that are in use. The sources' threads add to it, and the store's thread reads it. Each locks it for one
-/// pod at a time. Workers never do.
+/// The buffers that are in use. The sources' threads add to it, and the store's thread reads it. Each locks
+/// it for one pod at a time. Workers never do.
 #[derive(Debug, Default)]
 pub(crate) struct PodPool(Mutex<Buffers>);
 
-/// By the UID and the length of the pod. The length tells most versions of a pod apart, and needs no hash of its bytes.
+/// By the UID and the length of the pod. The length tells most versions of a pod apart, and needs no hash of
+/// its bytes.
 type Buffers = HashMap<(PodUid, usize), Weak<Vec<u8>>>;
 
 /// A buffer of [`encode_buffer`], which ends with the pod.
@@ -42,7 +43,8 @@ impl PodPool {
         buffer.slice(buffer.len() - pod.len()..)
     }
 
-    /// Like [`PodPool::share`], but prefers the bytes of the served pod. The pool lacks those that came with an event.
+    /// Like [`PodPool::share`], but prefers the bytes of the served pod. The pool lacks those that came with
+    /// an event.
     pub(crate) fn share_with_served(&self, uid: &PodUid, pod: &[u8], served: &Snapshot) -> Bytes {
         match served.get(uid.as_str()) {
             Some(record) if record.pod_bytes() == pod => record.pod(),
@@ -50,7 +52,8 @@ impl PodPool {
         }
     }
 
-    /// Returns the buffer for the record of `pod`. Adds nothing to the pool, which would slow down each change.
+    /// Returns the buffer for the record of `pod`. Adds nothing to the pool, which would slow down each
+    /// change.
     pub(super) fn record_buffer(&self, uid: &PodUid, pod: &[u8]) -> Bytes {
         let pooled = find(&lock(&self.0), uid, pod);
         match pooled {

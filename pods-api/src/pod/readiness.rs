@@ -25,8 +25,8 @@ impl Readiness {
 
     /// Whether the server may answer.
     pub fn is_ready(&self) -> bool {
-        // Acquire pairs with the Release in `record_delivery`. A thread that sees the server ready then loads a snapshot with
-        // the pods of all required sources.
+        // Acquire pairs with the Release in `record_delivery`. A thread that sees the server ready then loads
+        // a snapshot with the pods of all required sources.
         self.waiting.load(Ordering::Acquire) == 0
     }
 

@@ -1,15 +1,15 @@
 //! A pod with its bytes ready for every answer.
 //!
-//! The store's thread creates one record for each change. Snapshots, watch logs and workers share it. All bytes of a
-//! record are in one allocation:
+//! The store's thread creates one record for each change. Snapshots, watch logs and workers share it. All
+//! bytes of a record are in one allocation:
 //!
 //! ```text
 //! ADDED head | MODIFIED head | gRPC prefix | field 1 of the answer | the encoded Pod
 //! ```
 //!
-//! The answer to GetPod, an element of ListPods, an event of the documented watch, and the Pod itself are slices of it
-//! that end at the same byte. An event of a v1alpha1 watch is a slice from the front and then the Pod. So no answer
-//! copies or encodes a pod.
+//! The answer to GetPod, an element of ListPods, an event of the documented watch, and the Pod itself are
+//! slices of it that end at the same byte. An event of a v1alpha1 watch is a slice from the front and then
+//! the Pod. So no answer copies or encodes a pod.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -46,8 +46,8 @@ pub struct Record {
     labels: BTreeMap<Box<str>, Box<str>>,
     pod_ips: SmallVec<[IpAddr; 2]>,
     containers: Box<[ContainerRef]>,
-    /// The part of `buffer` with `spec.nodeName`, once a field selector has needed it. Only the thread `http` uses
-    /// field selectors, so no worker waits here.
+    /// The part of `buffer` with `spec.nodeName`, once a field selector has needed it. Only the thread `http`
+    /// uses field selectors, so no worker waits here.
     node_name: OnceLock<Bytes>,
     revision: Revision,
     buffer: Bytes,
@@ -58,7 +58,8 @@ pub struct Record {
     owner: BufferOwner,
 }
 
-/// The record that counts a buffer in the meter. An `Arc<Charge>` would cost every change one more allocation.
+/// The record that counts a buffer in the meter. An `Arc<Charge>` would cost every change one more
+/// allocation.
 enum BufferOwner {
     This { _charge: Charge },
     Earlier(Arc<Record>),
@@ -83,8 +84,8 @@ impl Heads {
 }
 
 impl Record {
-    /// Creates the record of a source's pod. `live` are its containers and sandboxes in the runtime, and `old` is the
-    /// record that this one replaces.
+    /// Creates the record of a source's pod. `live` are its containers and sandboxes in the runtime, and
+    /// `old` is the record that this one replaces.
     ///
     /// # Errors
     /// The encoded pod is malformed.
@@ -186,7 +187,8 @@ impl Record {
         &self.pod_ips
     }
 
-    /// The known containers and sandboxes of the pod, including the last ones that have ended or were removed.
+    /// The known containers and sandboxes of the pod, including the last ones that have ended or were
+    /// removed.
     pub fn containers(&self) -> &[ContainerRef] {
         &self.containers
     }
@@ -216,7 +218,8 @@ impl Record {
         PodView::parse(self.pod_bytes()).expect("checked when the record was created")
     }
 
-    /// GetPodResponse as a complete gRPC message. PodWatchResponse of the documented service has the same bytes.
+    /// GetPodResponse as a complete gRPC message. PodWatchResponse of the documented service has the same
+    /// bytes.
     pub fn get_message(&self) -> Bytes {
         self.buffer.slice(usize::from(self.get_at)..)
     }
@@ -245,7 +248,8 @@ impl Record {
         pod.into()
     }
 
-    /// Appends the encoded Pod with the fields in `mask` only. If one of them is malformed, appends only the identity.
+    /// Appends the encoded Pod with the fields in `mask` only. If one of them is malformed, appends only the
+    /// identity.
     pub(crate) fn append_projection(&self, mask: &Mask, out: &mut Vec<u8>) {
         if mask.project(self.pod_bytes(), out).is_err() {
             mask.project(&self.identity(), out).expect("this server encoded the identity");
@@ -287,7 +291,8 @@ impl Record {
         });
     }
 
-    /// The bytes before the Pod in an ADDED event of v1alpha1: the gRPC prefix, the type, and the pod's tag and length.
+    /// The bytes before the Pod in an ADDED event of v1alpha1: the gRPC prefix, the type, and the pod's tag
+    /// and length.
     pub fn added_head(&self) -> Bytes {
         self.buffer.slice(..usize::from(self.modified_at))
     }

@@ -1,4 +1,5 @@
-//! The status that the kubelet reported for a pod. Reads and changes it in the encoded pod, which is in canonical form.
+//! The status that the kubelet reported for a pod. Reads and changes it in the encoded pod, which is in
+//! canonical form.
 
 use std::time::Instant;
 
@@ -8,8 +9,8 @@ use smallvec::SmallVec;
 use crate::wire::varint::{last_field, text_of, valid_fields, values_of};
 use crate::wire::{PodEdit, container_statuses, number};
 
-/// The types of the conditions that the kubelet sets. Other programs set conditions of other types, such as readiness
-/// gates, through the API server.
+/// The types of the conditions that the kubelet sets. Other programs set conditions of other types, such as
+/// readiness gates, through the API server.
 pub const KUBELET_CONDITIONS: [&str; 8] = [
     "PodReadyToStartContainers",
     "Initialized",
@@ -24,7 +25,8 @@ pub const KUBELET_CONDITIONS: [&str; 8] = [
 /// The kubelet and other programs set the condition `DisruptionTarget`. The kubelet sets it with this reason.
 pub(super) const KUBELET_DISRUPTION_REASON: &str = "TerminationByKubelet";
 
-/// The kubelet reports pods as not ready with this message, from its start until it has looked at their containers.
+/// The kubelet reports pods as not ready with this message, from its start until it has looked at their
+/// containers.
 const INITIALIZING: &str = "Kubelet is initializing pod containers";
 
 /// A pod's status as the kubelet reported it.
@@ -64,8 +66,8 @@ impl Base {
 }
 
 impl ReportedStatus {
-    /// Returns this status with what other programs have written to the API server. The kubelet's Pods API omits their fields, and
-    /// has a change of their conditions only together with a change of its own.
+    /// Returns this status with what other programs have written to the API server. The kubelet's Pods API
+    /// omits their fields, and has a change of their conditions only together with a change of its own.
     pub(super) fn with_writes_of_others(&self, api_server_pod: &Bytes) -> Self {
         let pod = merge(&self.pod, api_server_pod).unwrap_or_else(|| self.pod.clone());
         Self { pod, ..*self }
@@ -77,8 +79,8 @@ pub(crate) fn status_of(pod: &[u8]) -> Option<&[u8]> {
     values_of(pod, number::POD_STATUS).last()
 }
 
-/// Whether the kubelet determined this status itself. Before it has looked at a pod's containers, it reports the status
-/// of the API server.
+/// Whether the kubelet determined this status itself. Before it has looked at a pod's containers, it reports
+/// the status of the API server.
 pub(crate) fn has_kubelet_status(pod: &[u8]) -> bool {
     let mut conditions = values_of(status_of(pod).unwrap_or_default(), number::STATUS_CONDITIONS);
     !start_time(pod).is_empty()

@@ -1,7 +1,7 @@
 //! Label selectors in the syntax of Kubernetes, and the selection of pods for a call.
 //!
-//! `key`, `!key`, `key=value`, `key==value`, `key!=value`, `key in (a,b)`, `key notin (a,b)`, `key>1`, `key<1`, joined
-//! by commas that mean "and" (kubernetes.io "Labels and Selectors").
+//! `key`, `!key`, `key=value`, `key==value`, `key!=value`, `key in (a,b)`, `key notin (a,b)`, `key>1`,
+//! `key<1`, joined by commas that mean "and" (kubernetes.io "Labels and Selectors").
 
 mod parser;
 
@@ -73,8 +73,8 @@ impl Selector {
         self
     }
 
-    /// Restricts the selection by fields. Only lists and the Kubernetes API offer this: the watches of the Pods API
-    /// notice when labels change, but not when other fields do that the client does not receive.
+    /// Restricts the selection by fields. Only lists and the Kubernetes API offer this: the watches of the
+    /// Pods API notice when labels change, but not when other fields do that the client does not receive.
     #[must_use]
     pub fn with_fields(mut self, fields: FieldSelector) -> Self {
         self.fields = fields;

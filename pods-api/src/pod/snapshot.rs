@@ -1,4 +1,5 @@
-//! The pods of this node at one revision. ListPods, GetPod, Lookup and the initial sync of a watch read them here.
+//! The pods of this node at one revision. ListPods, GetPod, Lookup and the initial sync of a watch read them
+//! here.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use crate::net::pages::sealed_bytes;
 use crate::wire::varint::{text_of, values_of};
 use crate::wire::{DecodeError, Mask, PodView, canonical_pod_with, number};
 
-/// Without stalled clients, the pages for lists and initial syncs take at most about this multiple of the pods' size.
+/// Without stalled clients, the pages for lists and initial syncs take at most about this multiple of the
+/// pods' size.
 const PAGES_PER_POD_BYTE: usize = 3;
 
 /// All pods at one revision, and the tombstones of those that left recently. Immutable.
@@ -26,7 +28,8 @@ pub struct Snapshot {
     revision: Revision,
     table: PodTable,
     tombstones: Tombstones,
-    /// The pods that have got a container or sandbox since the previous snapshot, without a change of their status.
+    /// The pods that have got a container or sandbox since the previous snapshot, without a change of their
+    /// status.
     pub(crate) reindexed: Vec<PodUid>,
     /// See [`Snapshot::list_message`].
     lists: MaskCache<Arc<[Bytes]>>,
@@ -76,8 +79,8 @@ impl Snapshot {
         self.table.by_ip(ip)
     }
 
-    /// The containers and sandboxes whose IDs begin with `prefix`, each with its pod. Those of current pods come first,
-    /// in order, then those of tombstones.
+    /// The containers and sandboxes whose IDs begin with `prefix`, each with its pod. Those of current pods
+    /// come first, in order, then those of tombstones.
     pub fn by_container_prefix<'a>(
         &'a self,
         prefix: &'a str,
@@ -101,11 +104,12 @@ impl Snapshot {
         &self.tombstones
     }
 
-    /// The answer to ListPods with all pods and the fields in `mask`, as the parts of one gRPC message. The first caller
-    /// encodes it, and all others share it. After a change, only the chunk with the changed pod is encoded again.
+    /// The answer to ListPods with all pods and the fields in `mask`, as the parts of one gRPC message. The
+    /// first caller encodes it, and all others share it. After a change, only the chunk with the changed pod
+    /// is encoded again.
     ///
-    /// The first list of whole pods after a pause refers to the records instead. To copy them into the socket costs less
-    /// than new pages, which a client that lists rarely would never use again.
+    /// The first list of whole pods after a pause refers to the records instead. To copy them into the socket
+    /// costs less than new pages, which a client that lists rarely would never use again.
     pub fn list_message(&self, mask: &Mask) -> Arc<[Bytes]> {
         let is_first_after_pause =
             mask.is_all() && self.table.chunks().all(|chunk| chunk.list_use().is_idle());
@@ -164,8 +168,8 @@ fn with_message_prefix(body: impl IntoIterator<Item = Bytes>) -> Arc<[Bytes]> {
     parts.into()
 }
 
-/// Returns the pods of a snapshot in UID order, and keeps the snapshot. The initial sync of a watch uses one, and
-/// pauses while its client does not read.
+/// Returns the pods of a snapshot in UID order, and keeps the snapshot. The initial sync of a watch uses one,
+/// and pauses while its client does not read.
 #[derive(Debug)]
 pub(crate) struct SnapshotCursor {
     snapshot: Arc<Snapshot>,

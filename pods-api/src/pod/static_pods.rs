@@ -1,13 +1,16 @@
-//! Static pods: one pod with the kubelet's UID, in whatever order its manifest, its containers and its mirror arrive.
+//! Static pods: one pod with the kubelet's UID, in whatever order its manifest, its containers and its mirror
+//! arrive.
 //!
-//! The kubelet derives the UID of a static pod from its manifest in a way that no other program can reproduce. Three
-//! things show it: the kubelet's own list of pods, the pod's sandbox in the container runtime, and the mirror pod that
-//! the kubelet creates in the API server. A manifest without a UID of its own waits for one of them. If none appears in
-//! time, the pod is published with a provisional UID, unless the kubelet lists its pods: then it does not run this one.
+//! The kubelet derives the UID of a static pod from its manifest in a way that no other program can
+//! reproduce. Three things show it: the kubelet's own list of pods, the pod's sandbox in the container
+//! runtime, and the mirror pod that the kubelet creates in the API server. A manifest without a UID of its
+//! own waits for one of them. If none appears in time, the pod is published with a provisional UID, unless
+//! the kubelet lists its pods: then it does not run this one.
 //!
-//! The manifest decides whether a static pod exists. What the kubelet lists or mirrors is published on its own only if
-//! no manifest defines a pod of that name, as on a node whose manifests this server cannot read. If the kubelet's
-//! configuration names no path, a manifest counts only while one of those three things shows its pod.
+//! The manifest decides whether a static pod exists. What the kubelet lists or mirrors is published on its
+//! own only if no manifest defines a pod of that name, as on a node whose manifests this server cannot read.
+//! If the kubelet's configuration names no path, a manifest counts only while one of those three things shows
+//! its pod.
 //!
 //! No I/O and no clock. The store's thread passes in updates and times.
 
@@ -30,11 +33,12 @@ use edit::{Edit, EditAge};
 use entry::{RuntimeEvidence, StaticPod};
 use removed::RemovedPods;
 
-/// The kubelet starts an edited pod up to 15 seconds after the old one has stopped. From then on, an edited manifest
-/// waits this many times longer for its UID than a new one.
+/// The kubelet starts an edited pod up to 15 seconds after the old one has stopped. From then on, an edited
+/// manifest waits this many times longer for its UID than a new one.
 const EDITED_WAIT_FACTOR: u32 = 4;
-/// A provisional UID is for the CNI plugin, which needs the pod before it has a sandbox. A pod with `hostNetwork` has no
-/// plugin, and kubeadm writes such manifests before it starts the kubelet. So they wait this many times longer.
+/// A provisional UID is for the CNI plugin, which needs the pod before it has a sandbox. A pod with
+/// `hostNetwork` has no plugin, and kubeadm writes such manifests before it starts the kubelet. So they wait
+/// this many times longer.
 const HOST_NETWORK_WAIT_FACTOR: u32 = 12;
 
 /// A namespace and a name.
@@ -58,7 +62,8 @@ pub(super) struct StaticPods {
     sandboxes: HashMap<PodUid, StaticPodKey>,
     /// The name of each published pod.
     published: HashMap<PodUid, StaticPodKey>,
-    /// Manifests that wait for their UID, and until when. `None` if the kubelet did not list the pod in that time.
+    /// Manifests that wait for their UID, and until when. `None` if the kubelet did not list the pod in that
+    /// time.
     waiting: HashMap<StaticPodKey, Option<Instant>>,
     /// The edits that the kubelet may not have applied yet.
     edits: HashMap<StaticPodKey, Edit>,

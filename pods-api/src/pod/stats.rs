@@ -34,7 +34,8 @@ pub struct StoreStats {
 /// Publications by their duration.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PublishHistogram {
-    /// The number of publications in each bucket of [`PUBLISH_SECONDS`] alone. The last bucket has the longer ones.
+    /// The number of publications in each bucket of [`PUBLISH_SECONDS`] alone. The last bucket has the longer
+    /// ones.
     pub buckets: [u64; PUBLISH_SECONDS.len() + 1],
     /// The sum of all durations.
     pub sum: Duration,
@@ -51,7 +52,8 @@ impl StoreStats {
         self.rejected.total()
     }
 
-    /// Whether the container runtime has had one of the served pods. If not, it may not be the kubelet's runtime.
+    /// Whether the container runtime has had one of the served pods. If not, it may not be the kubelet's
+    /// runtime.
     pub fn is_runtime_confirmed(&self) -> bool {
         self.is_runtime_confirmed.load(Ordering::Relaxed)
     }

@@ -1,7 +1,8 @@
 //! The store's thread, which owns the [`StoreWriter`], and the handle with which other threads read the pods.
 //!
-//! Sources send [`Update`]s through a bounded channel. If it is full, the source waits, so no update is lost. Updates
-//! that arrive during a publication are published together afterwards, so a burst of updates causes few publications.
+//! Sources send [`Update`]s through a bounded channel. If it is full, the source waits, so no update is lost.
+//! Updates that arrive during a publication are published together afterwards, so a burst of updates causes
+//! few publications.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -34,8 +35,8 @@ pub struct StoreConfig {
     pub required: Vec<SourceId>,
     /// How long Lookup finds a pod that has left.
     pub tombstones_kept_for: Duration,
-    /// How long a new manifest without a UID waits until another source has the kubelet's UID. Zero without such a
-    /// source.
+    /// How long a new manifest without a UID waits until another source has the kubelet's UID. Zero without
+    /// such a source.
     pub static_uid_wait: Duration,
     /// How many updates can be queued before the sources wait.
     pub queue: usize,
@@ -74,8 +75,9 @@ pub struct PodStore {
     stats: Arc<StoreStats>,
     pub(crate) api_server_activity: Arc<ApiServerActivity>,
     updates: Sender<Update>,
-    /// The `readiness` thread runs the probes in `outage`, and sends each run to `probe_runs`. It waits if that is full.
-    /// Wrapped, because this handle is unwind safe in the releases, and a report is only ever replaced as a whole.
+    /// The `readiness` thread runs the probes in `outage`, and sends each run to `probe_runs`. It waits if
+    /// that is full. Wrapped, because this handle is unwind safe in the releases, and a report is only ever
+    /// replaced as a whole.
     outage: Arc<AssertUnwindSafe<watch::Receiver<OutageReport>>>,
     pub(crate) probe_runs: Sender<ProbeRun>,
     /// The `apiserver` thread sends each reading of the Node's condition. It waits if this is full.
@@ -91,7 +93,8 @@ pub(crate) struct StoreQueues {
 }
 
 impl PodStore {
-    /// Starts the store's thread. It publishes to `snapshot`, counts bytes with `meter`, and sends changes to `sink`.
+    /// Starts the store's thread. It publishes to `snapshot`, counts bytes with `meter`, and sends changes to
+    /// `sink`.
     ///
     /// # Errors
     /// The thread cannot be started.

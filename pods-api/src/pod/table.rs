@@ -1,7 +1,7 @@
 //! The pods by UID, name, address and container ID.
 //!
-//! This is a persistent data structure: clones share their content, and a change copies O(log n) nodes and one chunk.
-//! The store's thread changes its own table and publishes clones of it.
+//! This is a persistent data structure: clones share their content, and a change copies O(log n) nodes and
+//! one chunk. The store's thread changes its own table and publishes clones of it.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -18,8 +18,9 @@ use super::record::Record;
 
 /// Records in UID order, in chunks.
 ///
-/// The key of a chunk is the lower bound of its UIDs, not its first UID, so it stays when the first pod leaves. A UID
-/// belongs to the chunk with the greatest key that is not above the UID. The key of the first chunk is empty.
+/// The key of a chunk is the lower bound of its UIDs, not its first UID, so it stays when the first pod
+/// leaves. A UID belongs to the chunk with the greatest key that is not above the UID. The key of the first
+/// chunk is empty.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PodTable {
     chunks: OrdMap<ChunkKey, Arc<Chunk>>,

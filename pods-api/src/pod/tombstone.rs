@@ -1,7 +1,8 @@
 //! Pods that have left, which Lookup still finds for a while.
 //!
-//! A log shipper looks up a pod's metadata after the pod is gone. Tombstones expire after the time in the store's
-//! configuration. Beyond [`MAX_TOMBSTONES`], the oldest are dropped earlier. Only the store's thread changes them.
+//! A log shipper looks up a pod's metadata after the pod is gone. Tombstones expire after the time in the
+//! store's configuration. Beyond [`MAX_TOMBSTONES`], the oldest are dropped earlier. Only the store's thread
+//! changes them.
 
 use std::net::IpAddr;
 use std::sync::Arc;

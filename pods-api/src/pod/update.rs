@@ -10,8 +10,8 @@ use super::live_status::LiveStatus;
 use super::reported::status_of;
 use crate::wire::{PodEdit, canonical_pod};
 
-/// A configured origin of pods. Its text is the name used by `--sources`, `--require`, `/readyz` and metrics. If
-/// several sources have a pod, the first one in this order provides its metadata and spec.
+/// A configured origin of pods. Its text is the name used by `--sources`, `--require`, `/readyz` and metrics.
+/// If several sources have a pod, the first one in this order provides its metadata and spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SourceId {
     /// The API server. Its mirror pods provide only the status of static pods.
@@ -55,13 +55,14 @@ pub struct SourcePod {
 }
 
 impl SourcePod {
-    /// Creates a pod with the UID that the kubelet uses. Copies the encoded pod: it is usually part of a larger
-    /// buffer, which would otherwise stay in memory.
+    /// Creates a pod with the UID that the kubelet uses. Copies the encoded pod: it is usually part of a
+    /// larger buffer, which would otherwise stay in memory.
     pub(crate) fn new(uid: PodUid, namespace: Namespace, name: PodName, pod: &[u8]) -> Self {
         Self { uid, namespace, name, is_uid_provisional: false, pod: Bytes::copy_from_slice(pod) }
     }
 
-    /// Brings a saved pod into canonical form. An earlier version of this server saved text that is not UTF-8.
+    /// Brings a saved pod into canonical form. An earlier version of this server saved text that is not
+    /// UTF-8.
     pub(super) fn canonical(self) -> Self {
         match canonical_pod(&self.pod) {
             Ok(pod) => Self { pod, ..self },
@@ -86,8 +87,8 @@ impl SourcePod {
 /// A message to the store's thread.
 #[derive(Debug)]
 pub enum Update {
-    /// All pods of a source. Pods of earlier updates that are missing here are gone. The first such update makes the
-    /// source ready, even if it is empty.
+    /// All pods of a source. Pods of earlier updates that are missing here are gone. The first such update
+    /// makes the source ready, even if it is empty.
     Set {
         /// The source.
         source: SourceId,
@@ -103,11 +104,11 @@ pub enum Update {
     /// The pods that clients got before a restart. A late report does not undo their statuses.
     /// Must be the first update.
     Shown(Vec<SourcePod>),
-    /// The pods that had a deletion timestamp before a restart. Those that still run are served until they have ended,
-    /// even if no source has them. Must come before the first [`Update::LiveSet`].
+    /// The pods that had a deletion timestamp before a restart. Those that still run are served until they
+    /// have ended, even if no source has them. Must come before the first [`Update::LiveSet`].
     Terminating(Vec<SourcePod>),
-    /// The changes since the source's last update. They are published together, so a pod that gets another UID is never
-    /// missing.
+    /// The changes since the source's last update. They are published together, so a pod that gets another
+    /// UID is never missing.
     Changes {
         /// The source.
         source: SourceId,

@@ -1,7 +1,7 @@
 //! Applies updates, and publishes the result: a new snapshot, and a change for each pod that is different.
 //!
-//! The store's thread owns the writer, and no other code changes the served pods. A publication can have many changes.
-//! Each has its own revision.
+//! The store's thread owns the writer, and no other code changes the served pods. A publication can have many
+//! changes. Each has its own revision.
 
 mod apply_update;
 
@@ -35,8 +35,8 @@ use crate::wire::PodView;
 
 /// Receives all changes, on the store's thread. Must not block.
 pub trait EventSink: Send + 'static {
-    /// Receives the changes since the previous snapshot, in order. `snapshot` is already published, so a watch that
-    /// opens during this call begins with a snapshot that has all of them.
+    /// Receives the changes since the previous snapshot, in order. `snapshot` is already published, so a
+    /// watch that opens during this call begins with a snapshot that has all of them.
     fn publish(&mut self, snapshot: &Snapshot, changes: &[Arc<PodChange>]);
 }
 
@@ -96,7 +96,8 @@ pub struct StoreWriter<S> {
     exits: NewExits,
     /// See [`Snapshot::reindexed`]. These have to be published although no pod has changed.
     reindexed: Vec<PodUid>,
-    /// The sources whose complete set of pods is in the next publication. Readiness needs the first one of each.
+    /// The sources whose complete set of pods is in the next publication. Readiness needs the first one of
+    /// each.
     delivered: Vec<SourceId>,
     published: Arc<ArcCell<Snapshot>>,
     /// Whether the required sources have been published.
@@ -261,9 +262,9 @@ impl<S: EventSink> StoreWriter<S> {
         }
     }
 
-    /// When to call [`StoreWriter::apply`] without an update: a tombstone expires, a static pod no longer waits
-    /// for its UID, the API server has had time to confirm what the kubelet reported, a wait for a newer report of
-    /// the kubelet ends, or an outage reaches its next stage.
+    /// When to call [`StoreWriter::apply`] without an update: a tombstone expires, a static pod no longer
+    /// waits for its UID, the API server has had time to confirm what the kubelet reported, a wait for a
+    /// newer report of the kubelet ends, or an outage reaches its next stage.
     pub fn next_due(&self) -> Option<Instant> {
         let expiry = self.tombstones.oldest().map(|left| left + self.tombstones_kept_for);
         [
@@ -335,8 +336,8 @@ impl<S: EventSink> StoreWriter<S> {
         self.upsert(&pod, served, now);
     }
 
-    /// Notices when the runtime has one of the sources' pods for the first time. From then on, it also counts where it
-    /// lacks a pod, so this returns all pods in place of the affected ones.
+    /// Notices when the runtime has one of the sources' pods for the first time. From then on, it also counts
+    /// where it lacks a pod, so this returns all pods in place of the affected ones.
     fn confirm_runtime(&mut self, affected: AffectedPods) -> AffectedPods {
         if !self.live.confirm(affected.iter().filter_map(|(_, pod)| pod.as_ref())) {
             return affected;
@@ -348,8 +349,9 @@ impl<S: EventSink> StoreWriter<S> {
         self.sources.affected(uids)
     }
 
-    /// The last state of a pod that has left before it had a container. If someone deletes a pod by force while the
-    /// kubelet creates its containers, they run nevertheless, and the pod returns until they have ended.
+    /// The last state of a pod that has left before it had a container. If someone deletes a pod by force
+    /// while the kubelet creates its containers, they run nevertheless, and the pod returns until they have
+    /// ended.
     fn deleted_while_starting(&self, uid: &PodUid) -> Option<Arc<Record>> {
         let left = &self.tombstones.get(uid.as_str())?.record;
         // A static pod returns only with its manifest.
@@ -433,8 +435,8 @@ impl<S: EventSink> StoreWriter<S> {
 
     /// The revision of the next change. `shares_name` is whether another pod has the name of the changed one.
     ///
-    /// Clients of the Kubernetes API see one pod of a name. If there are several, a change can replace that pod with
-    /// another one, which takes two events. So this leaves out one revision for the first of them.
+    /// Clients of the Kubernetes API see one pod of a name. If there are several, a change can replace that
+    /// pod with another one, which takes two events. So this leaves out one revision for the first of them.
     fn next_revision(&self, shares_name: bool) -> Revision {
         Revision(self.revision.0 + 1 + u64::from(shares_name))
     }

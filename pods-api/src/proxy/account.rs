@@ -30,8 +30,8 @@ pub(crate) struct Traffic {
     pub(crate) bytes: u64,
 }
 
-/// A service account that has an agent on this node. The counters are independent of other memory, so all accesses are
-/// relaxed.
+/// A service account that has an agent on this node. The counters are independent of other memory, so all
+/// accesses are relaxed.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Account {
     pub(super) uid: String,

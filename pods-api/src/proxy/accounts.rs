@@ -1,6 +1,7 @@
 //! Which pods are agents, with their views and service accounts.
 //!
-//! The first request of a pod fixes its view, because the resource versions of one view mean nothing in the other.
+//! The first request of a pod fixes its view, because the resource versions of one view mean nothing in the
+//! other.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

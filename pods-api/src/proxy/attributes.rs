@@ -1,7 +1,7 @@
 //! The attributes of a request that RBAC decides on. No I/O.
 //!
-//! They go into a `SelfSubjectAccessReview` with the agent's own token. Every account may send one, so this server
-//! needs no permission for it, and all authorizers of the cluster apply.
+//! They go into a `SelfSubjectAccessReview` with the agent's own token. Every account may send one, so this
+//! server needs no permission for it, and all authorizers of the cluster apply.
 
 use std::time::Duration;
 
@@ -52,8 +52,9 @@ impl Attributes {
         Self { verb, resource, subresource, ..Self::default() }
     }
 
-    /// The permission with which one request returns every object. An account that has it can read all of them anyway, so
-    /// the broad decision serves for every name. For other accounts, an authorizer can deny single objects.
+    /// The permission with which one request returns every object. An account that has it can read all of
+    /// them anyway, so the broad decision serves for every name. For other accounts, an authorizer can deny
+    /// single objects.
     pub(super) fn of_everything(&self) -> Self {
         let verb = if self.verb == "get" { "list" } else { self.verb };
         Self { verb, resource: self.resource, ..Self::default() }

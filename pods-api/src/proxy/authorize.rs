@@ -1,5 +1,5 @@
-//! Decides whether an agent may read what this server has: by a recent decision, by a review, or by the last decision
-//! if the review fails.
+//! Decides whether an agent may read what this server has: by a recent decision, by a review, or by the last
+//! decision if the review fails.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ pub(super) enum Authorization {
     /// The review has failed, and the last decision allows it.
     Kept,
     Denied,
-    /// The review has failed, and no decision holds. The client gets this error unless the API server answers.
+    /// The review has failed, and no decision holds. The client gets this error unless the API server
+    /// answers.
     Unknown(KubernetesStatus),
 }
 

@@ -1,8 +1,8 @@
 //! The connection of an agent, and what it uses of the agent's share.
 //!
-//! Anyone who can create a pod can give it the label. So no share counts the connection until the agent has shown a
-//! permission, nor while the share is used up. Such a connection is still served, but it closes after the response, or
-//! earlier if the server needs room for new connections.
+//! Anyone who can create a pod can give it the label. So no share counts the connection until the agent has
+//! shown a permission, nor while the share is used up. Such a connection is still served, but it closes after
+//! the response, or earlier if the server needs room for new connections.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -85,7 +85,8 @@ impl AgentConnection {
         self.identified.set();
     }
 
-    /// Counts the connection as a forwarded stream instead, so that it leaves room for the agent's other requests.
+    /// Counts the connection as a forwarded stream instead, so that it leaves room for the agent's other
+    /// requests.
     pub(super) fn count_as_stream(&self, caller: &Caller) -> Result<(), Exhausted> {
         let mut counted = lock(&self.counted);
         if !matches!(*counted, CountedAs::Stream { .. }) {

@@ -1,7 +1,8 @@
 //! The directory that agents mount where Kubernetes has the files of their service account.
 //!
-//! It has `ca.crt`, with the authorities of this server and of the cluster. Agents need the second one to call the
-//! kubelet. `token`, `namespace` and the other [`file_names`] are links, which each pod resolves to its own files.
+//! It has `ca.crt`, with the authorities of this server and of the cluster. Agents need the second one to
+//! call the kubelet. `token`, `namespace` and the other [`file_names`] are links, which each pod resolves to
+//! its own files.
 
 mod file_names;
 mod selinux;
@@ -34,7 +35,8 @@ const STANDARD_LINKS: [&str; 2] = ["token", "namespace"];
 /// Where an agent's pod has the volume with its token.
 const MOVED_VOLUME: &str = "/var/run/secrets/pods-api";
 
-/// How often the server checks whether the cluster has another authority, and removes the links that no pod needs.
+/// How often the server checks whether the cluster has another authority, and removes the links that no pod
+/// needs.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How often the server checks that the files exist.

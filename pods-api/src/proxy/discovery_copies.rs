@@ -1,5 +1,5 @@
-//! Keeps the last answers of the API server about its version and its resources. Many agents ask for these when they
-//! start. An account gets only the answers that the API server has given to it.
+//! Keeps the last answers of the API server about its version and its resources. Many agents ask for these
+//! when they start. An account gets only the answers that the API server has given to it.
 
 use std::collections::HashMap;
 use std::path::Path;

@@ -1,13 +1,15 @@
 //! Reads the type and the resource version of a watch event from its first bytes. No I/O.
 //!
-//! A forwarded event can have a megabyte, and its client can read it slowly. So the proxy does not keep the whole event.
+//! A forwarded event can have a megabyte, and its client can read it slowly. So the proxy does not keep the
+//! whole event.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::apiserver::{MediaType, ResourceVersion};
 use crate::wire::number::{META_RESOURCE_VERSION, POD_METADATA};
 
-/// The resource version of a pod ends within this many bytes. Only its kind, names, namespace and UID precede it.
+/// The resource version of a pod ends within this many bytes. Only its kind, names, namespace and UID precede
+/// it.
 pub(super) const START_BYTES: usize = 1024;
 
 /// How the events without an object begin, in JSON and in protobuf.
@@ -53,7 +55,8 @@ impl EventStart<'_> {
     }
 }
 
-/// Finds a nested field in a message that may be cut off. Returns what is left of its value, and the length of the whole value.
+/// Finds a nested field in a message that may be cut off. Returns what is left of its value, and the length
+/// of the whole value.
 ///
 /// Only length-delimited fields may precede it.
 fn find_field<'a>(mut message: &'a [u8], path: &[u32]) -> Option<(&'a [u8], usize)> {

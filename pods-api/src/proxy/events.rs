@@ -1,7 +1,8 @@
 //! Follows the events of a watch, and ends it between two of them.
 //!
-//! After a regular end inside an event, the client would report a syntax error. So a watch that must end first passes
-//! the rest of its current event. If that rest does not arrive, the response breaks off, like a lost connection.
+//! After a regular end inside an event, the client would report a syntax error. So a watch that must end
+//! first passes the rest of its current event. If that rest does not arrive, the response breaks off, like a
+//! lost connection.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ use crate::api::kubernetes::protobuf;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::apiserver::{MediaType, ResourceVersion};
 
-/// How long a watch that should be over can be silent. Without the pings of HTTP/2, only this finds a dead connection.
+/// How long a watch that should be over can be silent. Without the pings of HTTP/2, only this finds a dead
+/// connection.
 pub(super) const OVERTIME: Duration = Duration::from_secs(5);
 
 /// In protobuf, a big-endian length of four bytes precedes each event.

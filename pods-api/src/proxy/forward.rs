@@ -1,7 +1,7 @@
 //! Turns a request of an agent into one to the API server, and its response back. No I/O.
 //!
-//! Bodies pass through as they are. The API server gets no credentials but the agent's token, so it decides as if the
-//! agent had called it.
+//! Bodies pass through as they are. The API server gets no credentials but the agent's token, so it decides
+//! as if the agent had called it.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,7 @@
 //! Collects the evidence that agents get newer pods from the API server than from the cache.
 //!
-//! That the source gets no changes is no such evidence: an API server that fails the source also fails the agents.
+//! That the source gets no changes is no such evidence: an API server that fails the source also fails the
+//! agents.
 
 use std::time::Duration;
 
@@ -90,7 +91,8 @@ impl AgentProxy {
         }
     }
 
-    /// Checks the API server when the source fails, because the agents may be connected to the same one. Never returns.
+    /// Checks the API server when the source fails, because the agents may be connected to the same one.
+    /// Never returns.
     pub(super) async fn check_with_source(&self) {
         let mut facts = self.facts.clone();
         loop {

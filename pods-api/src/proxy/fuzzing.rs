@@ -1,5 +1,5 @@
-//! Gives arbitrary bytes to the parsers of this module, for the fuzz targets and a test. A function panics if a rule is
-//! broken.
+//! Gives arbitrary bytes to the parsers of this module, for the fuzz targets and a test. A function panics if
+//! a rule is broken.
 
 use http::{HeaderValue, Request};
 

@@ -1,7 +1,7 @@
 //! Checks that the host alias of each moved pod leads to this server.
 //!
-//! An alias has the cluster IP of the chart's Service, and cannot change. It leads nowhere if that Service was created
-//! anew, or if kube-proxy does not work. Only a connection shows both.
+//! An alias has the cluster IP of the chart's Service, and cannot change. It leads nowhere if that Service
+//! was created anew, or if kube-proxy does not work. Only a connection shows both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,8 +1,8 @@
 //! What is known about an agent that decides where it reads pods. No I/O.
 //!
-//! Pods from the cache have the resource versions of this server, and an earlier status. An update of such a pod
-//! conflicts, and a request for the log of its new container can get that of the previous one. So an agent that acts on
-//! pods reads them at the API server (*pass-through*), for the life of its pod.
+//! Pods from the cache have the resource versions of this server, and an earlier status. An update of such a
+//! pod conflicts, and a request for the log of its new container can get that of the previous one. So an
+//! agent that acts on pods reads them at the API server (*pass-through*), for the life of its pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,7 +35,8 @@ pub(super) struct AgentMode {
     pub(super) reviewing: BTreeMap<String, Instant>,
     #[serde(skip)]
     pub(super) annotation: ModeAnnotation,
-    /// Whether it has sent a list that the cache cannot answer. Its watches then continue such lists at the API server.
+    /// Whether it has sent a list that the cache cannot answer. Its watches then continue such lists at the
+    /// API server.
     #[serde(skip)]
     pub(super) lists_at_api_server: bool,
     /// When the API server has last answered its list.

@@ -1,8 +1,8 @@
 //! The recent writes of an agent to objects of which this server has copies. No I/O.
 //!
-//! At the API server, a client reads what it has written. Here, its gets of such an object are forwarded for a while,
-//! and its lists wait until the copy has the write. A forwarded get also has the API server's resource version, so the
-//! usual retry of an update succeeds.
+//! At the API server, a client reads what it has written. Here, its gets of such an object are forwarded for
+//! a while, and its lists wait until the copy has the write. A forwarded get also has the API server's
+//! resource version, so the usual retry of an update succeeds.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -46,8 +46,8 @@ pub(super) struct OwnWrite {
 pub(super) enum WriteEffect {
     /// The copies have this version.
     Version(Revision),
-    /// The copies have this version, and then lose the object. The write that removes the last finalizer returns the
-    /// version from before it.
+    /// The copies have this version, and then lose the object. The write that removes the last finalizer
+    /// returns the version from before it.
     RemovedAfter(Revision),
     /// The pod has this [`digest`]. Pods have other versions here, so only their content shows the write.
     Content { digest: u64, has_status: bool },

@@ -1,7 +1,7 @@
 //! Splits the path of a request by the rules of the API server. No I/O.
 //!
-//! Routing, authorization and the answer from the cache all use this one result. So no spelling of a path can mean one
-//! thing to an access rule, and another to the API server.
+//! Routing, authorization and the answer from the cache all use this one result. So no spelling of a path can
+//! mean one thing to an access rule, and another to the API server.
 
 use percent_encoding::percent_decode_str;
 
@@ -19,8 +19,8 @@ pub(super) struct ApiPath {
     pub(super) subresource: String,
     /// Whether the path has the segment `watch`.
     pub(super) has_old_watch_path: bool,
-    /// Whether the path has a form that clients send. In another one, such as with repeated slashes, the API server's
-    /// router or a proxy before it may read something else than these parts.
+    /// Whether the path has a form that clients send. In another one, such as with repeated slashes, the API
+    /// server's router or a proxy before it may read something else than these parts.
     pub(super) is_regular: bool,
 }
 
@@ -81,7 +81,8 @@ impl ApiPath {
         self.resource == "nodes" && names_pods()
     }
 
-    /// Whether the resource is stored in etcd. Other groups can have servers of their own, whose versions can be times.
+    /// Whether the resource is stored in etcd. Other groups can have servers of their own, whose versions can
+    /// be times.
     pub(super) fn is_in_etcd(&self) -> bool {
         let group = self.resource.split_once('.').map_or("", |(_, group)| group);
         !group.contains('.') || group.ends_with(".k8s.io")

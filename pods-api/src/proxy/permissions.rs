@@ -16,8 +16,9 @@ const READ_VERBS: [&str; 3] = ["get", "list", "watch"];
 /// How many decisions are kept.
 const MAX_DECISIONS: usize = 256;
 
-/// How long a permission holds while its reviews fail, although the API server is there. An agent can cause such failures
-/// itself. A watch of client-go at the API server outlasts its permission by up to the same time.
+/// How long a permission holds while its reviews fail, although the API server is there. An agent can cause
+/// such failures itself. A watch of client-go at the API server outlasts its permission by up to the same
+/// time.
 const GRACE: Duration = Duration::from_secs(600);
 
 /// The decisions.
@@ -167,12 +168,14 @@ impl Permissions {
         is_token_new || is_restriction_new || is_decision_new
     }
 
-    /// Whether release 0.2.0 has saved that the API server rejects a token of the account, and none has worked since.
+    /// Whether release 0.2.0 has saved that the API server rejects a token of the account, and none has
+    /// worked since.
     pub(super) fn has_saved_rejection(&self) -> bool {
         self.last(&Attributes::TOKEN) == Some(false)
     }
 
-    /// The decision while the API server is unreachable. Only then does a broad decision serve for every account.
+    /// The decision while the API server is unreachable. Only then does a broad decision serve for every
+    /// account.
     pub(super) fn in_outage(&self, wanted: &Attributes) -> Option<bool> {
         if let Some(is_allowed) = self.last(&self.deciding(wanted)) {
             return Some(is_allowed);

@@ -1,21 +1,26 @@
 //! Decides who answers a request of an agent. No I/O.
 //!
-//! [`decide`] is the only place that chooses between the cache and the API server. These rules hold in every state:
+//! [`decide`] is the only place that chooses between the cache and the API server. These rules hold in every
+//! state:
 //!
-//! 1. **A struggling API server gets no more requests than without pods-api.** 429, 5xx and timeouts are reasons to stay
-//!    at the cache. An agent leaves it only on evidence that it does better at the API server.
-//! 2. **A version that was just given out can be watched.** The two have different resource versions for pods, so a read
-//!    and the watch after it have one source. If that watch would get 410, the read gets the API server's error.
-//! 3. **No list or watch goes back in time.** An informer would delete running pods. So after a list or a watch that may have
-//!    had newer pods, the agent gets neither from the cache. For a single pod, an older answer is better than none.
+//! 1. **A struggling API server gets no more requests than without pods-api.** 429, 5xx and timeouts are
+//!    reasons to stay at the cache. An agent leaves it only on evidence that it does better at the API
+//!    server.
+//! 2. **A version that was just given out can be watched.** The two have different resource versions for
+//!    pods, so a read and the watch after it have one source. If that watch would get 410, the read gets the
+//!    API server's error.
+//! 3. **No list or watch goes back in time.** An informer would delete running pods. So after a list or a
+//!    watch that may have had newer pods, the agent gets neither from the cache. For a single pod, an older
+//!    answer is better than none.
 //! 4. **No watch ends to offer the cache.** Only a watch of the cache is planned again while it is open.
 //! 5. **A read from the cache costs at most one request.** [`permissions`](super::permissions) sees to that.
-//! 6. **In an outage, a known agent gets every cached pod that it asks for by name**, whatever came before. An agent that has
-//!    just started also gets its list and its watch, also beside a sidecar and in a crash loop.
+//! 6. **In an outage, a known agent gets every cached pod that it asks for by name**, whatever came before.
+//!    An agent that has just started also gets its list and its watch, also beside a sidecar and in a crash
+//!    loop.
 //!
-//! No request shows which container of a pod has sent it, so rule 6 holds only for the [default container](super::restart).
-//! After its restart, rule 3 still holds for another container that continues from its last resource version, as an informer
-//! does. One that lists without a version can get older pods.
+//! No request shows which container of a pod has sent it, so rule 6 holds only for the [default
+//! container](super::restart). After its restart, rule 3 still holds for another container that continues
+//! from its last resource version, as an informer does. One that lists without a version can get older pods.
 
 use crate::apiserver::Health;
 
@@ -45,7 +50,8 @@ pub(super) enum Subject {
     Pods,
     /// The kubelet's `/pods`, which no watch follows.
     KubeletPods,
-    /// Anything else. Cached objects have the versions of the API server, so a client can continue at either source.
+    /// Anything else. Cached objects have the versions of the API server, so a client can continue at either
+    /// source.
     Other,
 }
 
@@ -77,11 +83,13 @@ pub(super) enum Version {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct AgentState {
     pub(super) mode: Mode,
-    /// Whether the API server has sent it a list, or an event that the cache lacks, while the cache got no changes.
+    /// Whether the API server has sent it a list, or an event that the cache lacks, while the cache got no
+    /// changes.
     pub(super) is_ahead: bool,
     /// Whether its default container has restarted since then.
     pub(super) has_restarted: bool,
-    /// Whether its watch continues a list of the API server: one of a moment ago, or one that the cache cannot answer.
+    /// Whether its watch continues a list of the API server: one of a moment ago, or one that the cache
+    /// cannot answer.
     pub(super) continues_list: bool,
     /// Whether the cache has just answered its watch with 410, so that it lists again here.
     pub(super) is_recalled: bool,
@@ -179,7 +187,8 @@ impl Read {
 }
 
 impl AgentState {
-    /// Whether the sender of a read may have seen newer pods. A process that has just started has no version of the API server.
+    /// Whether the sender of a read may have seen newer pods. A process that has just started has no version
+    /// of the API server.
     fn may_be_ahead(self, read: Read) -> bool {
         let is_new_process =
             self.has_restarted && matches!(read.version, Version::Any | Version::CacheHistory);

@@ -1,4 +1,5 @@
-//! What agents have asked, for metrics and `pods-api doctor`. Runs on the thread `pods-admin` and the control thread.
+//! What agents have asked, for metrics and `pods-api doctor`. Runs on the thread `pods-admin` and the control
+//! thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

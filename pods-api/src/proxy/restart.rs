@@ -1,7 +1,8 @@
 //! Recognizes that an agent has restarted, from the status of its pod. No I/O.
 //!
-//! A token names a pod, and the containers of a pod share their network namespace, so nothing shows which of them has sent a
-//! request. The agent is taken to be the *default container*, as in kubectl: that of the annotation, or else the first one.
+//! A token names a pod, and the containers of a pod share their network namespace, so nothing shows which of
+//! them has sent a request. The agent is taken to be the *default container*, as in kubectl: that of the
+//! annotation, or else the first one.
 
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStatus, Pod};
 use prost::Message as _;
@@ -16,7 +17,8 @@ const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct AgentRun {
-    /// The ID of its container, if the status showed that as running. Releases up to 0.5.0 save all containers of the pod.
+    /// The ID of its container, if the status showed that as running. Releases up to 0.5.0 save all
+    /// containers of the pod.
     #[serde(rename = "containers_ahead", skip_serializing_if = "Vec::is_empty")]
     containers: Vec<String>,
     /// The lowest restart count of a later run. A status forgets the IDs of all but the last two runs.

@@ -1,7 +1,7 @@
 //! Sends access reviews to the API server, and stores its decisions.
 //!
-//! A review runs in a task of its own. So requests with the same token and attributes share it, and a client cannot avoid
-//! a denial by leaving early.
+//! A review runs in a task of its own. So requests with the same token and attributes share it, and a client
+//! cannot avoid a denial by leaving early.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

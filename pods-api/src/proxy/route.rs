@@ -146,8 +146,8 @@ fn under_rule(target: &RequestTarget) -> Option<Route> {
     Some(Route::ByRule)
 }
 
-/// Parses a request for pods with the parser of the code that answers, so that the access review is about the same pods.
-/// `None` if this server cannot answer it.
+/// Parses a request for pods with the parser of the code that answers, so that the access review is about the
+/// same pods. `None` if this server cannot answer it.
 fn parse(request: &Request<()>, target: &RequestTarget) -> Option<ApiRequest> {
     Form::of_request(request.headers(), Encoding::AsPreferred).ok()?;
     let parsed = target.for_cache(request).ok()?;

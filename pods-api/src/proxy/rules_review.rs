@@ -1,7 +1,8 @@
 //! Finds out before an agent's first read of pods whether RBAC lets it act on them.
 //!
-//! One `SelfSubjectRulesReview` lists all that the agent may do in a namespace, ClusterRoles included. It can miss the
-//! permissions from other authorizers and in other namespaces. Such an agent changes its mode when it first acts.
+//! One `SelfSubjectRulesReview` lists all that the agent may do in a namespace, ClusterRoles included. It can
+//! miss the permissions from other authorizers and in other namespaces. Such an agent changes its mode when
+//! it first acts.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! The proxy of `pods-api standby`, which has no cache, and forwards every request.
 //!
-//! The standby follows no source. When a pod calls for the first time, the standby gets that pod from the API server, and
-//! puts it into a store of its own. So the same code as in the server decides about views and access rules.
+//! The standby follows no source. When a pod calls for the first time, the standby gets that pod from the API
+//! server, and puts it into a store of its own. So the same code as in the server decides about views and
+//! access rules.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -41,7 +42,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// For how long a failed lookup is not repeated, at least.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The pods that have called. Locked during a lookup, so that all callers together cause one request at a time.
+/// The pods that have called. Locked during a lookup, so that all callers together cause one request at a
+/// time.
 pub(super) struct CallerPods {
     writer: StoreWriter<()>,
     /// The oldest is first.
@@ -132,8 +134,8 @@ impl AgentProxy {
         }
     }
 
-    /// Asks the API server's watch cache first, because it also answers while etcd is down. That cache can lack a new pod,
-    /// so only a consistent read shows that a pod is not on this node.
+    /// Asks the API server's watch cache first, because it also answers while etcd is down. That cache can
+    /// lack a new pod, so only a consistent read shows that a pod is not on this node.
     async fn look_up(&self, token: &ServiceAccountToken<'_>) -> Result<SourcePod, LookupError> {
         match self.get_pod(token, "?resourceVersion=0").await {
             Err(LookupError::NotOnNode) => self.get_pod(token, "").await,

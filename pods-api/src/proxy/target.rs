@@ -14,7 +14,8 @@ use crate::api::kubernetes::timeline::PodKey;
 use crate::api::kubernetes::upgrade;
 use crate::pod::{FieldSelector, NodeName, Revision};
 
-/// Revisions of this server begin at the time in microseconds. Those of etcd count writes, and stay far below this.
+/// Revisions of this server begin at the time in microseconds. Those of etcd count writes, and stay far below
+/// this.
 const MIN_OWN_VERSION: Revision = Revision(1_000_000_000_000_000);
 
 /// The API server ends a watch without `timeoutSeconds` within this time.

@@ -1,7 +1,7 @@
 //! Which tokens of one pod the API server accepts. No I/O.
 //!
-//! Permissions belong to a service account, but a 401 is about one token: after its pod was deleted, the API server still
-//! accepts the tokens of the account's other pods.
+//! Permissions belong to a service account, but a 401 is about one token: after its pod was deleted, the API
+//! server still accepts the tokens of the account's other pods.
 
 use std::collections::VecDeque;
 use std::time::Duration;

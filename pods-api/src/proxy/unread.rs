@@ -1,7 +1,8 @@
 //! Counts a forwarded answer in its caller's share while the client does not read it.
 //!
-//! The windows are large enough for a distant API server, so one unread answer can hold megabytes. When a caller has used
-//! up its share, its connections that read nothing close first. Those that read slowly close only if that is not enough.
+//! The windows are large enough for a distant API server, so one unread answer can hold megabytes. When a
+//! caller has used up its share, its connections that read nothing close first. Those that read slowly close
+//! only if that is not enough.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,7 +23,8 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// For how many intervals a client that reads slowly can be beyond the share.
 const SLOW_INTERVALS: usize = 5;
 
-/// The last forwarded answer of a connection, and the share that pays for it. Only the connection's task locks it.
+/// The last forwarded answer of a connection, and the share that pays for it. Only the connection's task
+/// locks it.
 #[derive(Default)]
 pub(super) struct UnreadAnswer(Mutex<Option<(Backlog, Arc<Share>)>>);
 

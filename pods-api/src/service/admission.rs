@@ -35,8 +35,8 @@ pub struct Service {
     pub refusals: RefusalLog,
     /// How many events can wait for a slow watch.
     pub watch_buffer: usize,
-    /// Reports the status of the server. It is set after the workers have started, because it describes them, too. Weak,
-    /// because it refers to this service.
+    /// Reports the status of the server. It is set after the workers have started, because it describes them,
+    /// too. Weak, because it refers to this service.
     pub reporter: OnceLock<Weak<dyn ReportStatus>>,
 }
 
@@ -95,8 +95,8 @@ impl Service {
         Caller::new(peer, share)
     }
 
-    /// Creates the caller for a pod with the label `pods-api/view`. If no rule is about it, it sees everything, so the
-    /// protocol must ask the cluster before each call.
+    /// Creates the caller for a pod with the label `pods-api/view`. If no rule is about it, it sees
+    /// everything, so the protocol must ask the cluster before each call.
     pub(crate) fn labelled_caller(&self, peer: Peer) -> Caller {
         let caller = self.caller(peer);
         match caller.grant(&self.policy, &self.store) {
@@ -111,7 +111,8 @@ impl Service {
         caller.grant(&self.policy, &self.store).is_ok()
     }
 
-    /// Counts a new connection. One of a caller that no rule admits takes nothing that admitted callers can use.
+    /// Counts a new connection. One of a caller that no rule admits takes nothing that admitted callers can
+    /// use.
     #[must_use]
     pub fn open_connection(&self, caller: &Caller) -> ConnectionShare {
         let connection = ConnectionShare::take(&caller.share, self.is_admitted(caller));
@@ -132,8 +133,8 @@ impl Service {
     /// Checks whether a connection may use more of its caller's share.
     ///
     /// # Errors
-    /// The caller, or all callers together, have reached a limit. If it is that of connections without an access rule,
-    /// the error says why no rule admits the caller.
+    /// The caller, or all callers together, have reached a limit. If it is that of connections without an
+    /// access rule, the error says why no rule admits the caller.
     pub fn check_share(&self, caller: &Caller, connection: &ConnectionShare) -> Result<(), Refusal> {
         let Err(exhausted) = connection.check() else { return Ok(()) };
         if exhausted.resource == Resource::UnadmittedConnections {
@@ -142,8 +143,8 @@ impl Service {
         Err(self.limit(caller, RefusalReason::Share, exhausted.into()))
     }
 
-    /// Checks whether the caller may receive another answer. Its calls may have waited for their messages since
-    /// [`Service::check_share`], and their answers can need much more memory than their requests.
+    /// Checks whether the caller may receive another answer. Its calls may have waited for their messages
+    /// since [`Service::check_share`], and their answers can need much more memory than their requests.
     ///
     /// # Errors
     /// The caller, or all callers together, have reached a limit.

@@ -6,16 +6,16 @@ use super::denial::Denial;
 use crate::access::{Decision, Grant, Peer, PeerKey, Policy, Share};
 use crate::pod::PodStore;
 
-/// The caller of a connection. It stores the policy's decision as soon as this is final, which for most callers is at
-/// the first call. Later calls only read it.
+/// The caller of a connection. It stores the policy's decision as soon as this is final, which for most
+/// callers is at the first call. Later calls only read it.
 #[derive(Debug)]
 pub struct Caller {
     /// Who connected.
     pub peer: Peer,
     /// The caller's share of the server's resources.
     pub share: Arc<Share>,
-    /// What the policy grants. `None` if it refuses the caller. The connection's worker or the control thread sets it,
-    /// whichever decides first. Both would come to the same decision.
+    /// What the policy grants. `None` if it refuses the caller. The connection's worker or the control thread
+    /// sets it, whichever decides first. Both would come to the same decision.
     grant: OnceLock<Option<Arc<Grant>>>,
     is_admitted_by_label: bool,
 }
@@ -50,8 +50,8 @@ impl Caller {
     }
 }
 
-/// Whether two processes are in the same pod or, outside of pods, run the same executable as the same user. If an
-/// executable is unknown, only the programs of root are compared, by their names.
+/// Whether two processes are in the same pod or, outside of pods, run the same executable as the same user.
+/// If an executable is unknown, only the programs of root are compared, by their names.
 pub(super) fn is_same_program(one: &Peer, other: &Peer) -> bool {
     if one.pod().is_some() || other.pod().is_some() {
         return one.pod() == other.pod();

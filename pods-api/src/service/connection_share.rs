@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::access::{Exhausted, Resource, Share, Taken};
 
-/// The step in which a connection counts its memory. Ordinary calls need less than one step, so they do not write to
-/// the share.
+/// The step in which a connection counts its memory. Ordinary calls need less than one step, so they do not
+/// write to the share.
 const COUNTED_BYTES: usize = 64 << 10;
 
 /// The part of a caller's share that one connection uses. Dropping it returns the part.
@@ -57,7 +57,8 @@ impl ConnectionShare {
         self.is_admitted
     }
 
-    /// Whether the caller has too many connections. All calls of this one fail, and it closes after the first.
+    /// Whether the caller has too many connections. All calls of this one fail, and it closes after the
+    /// first.
     #[must_use]
     pub fn is_rejected(&self) -> bool {
         self.rejection.is_some()

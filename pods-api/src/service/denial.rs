@@ -11,7 +11,8 @@ use crate::pod::Snapshot;
 pub(super) enum Denial {
     /// No rule is about the caller.
     NoRule,
-    /// This rule may be about the caller, but the server does not know the caller's pod, or not whether it runs in one.
+    /// This rule may be about the caller, but the server does not know the caller's pod, or not whether it
+    /// runs in one.
     Undecided(Arc<Grant>),
     /// This rule is about the caller and does not allow the operation.
     Operation(Arc<Grant>, Operation),
@@ -44,8 +45,8 @@ impl Denial {
                  --allow unknown or a rule for its user before that rule",
                 grant.rule
             ),
-            // The API server can report a pod after its container has called, for example when this server reconnects
-            // later than the kubelet.
+            // The API server can report a pod after its container has called, for example when this server
+            // reconnects later than the kubelet.
             Self::Undecided(grant) => {
                 return Refusal::UnknownPod(format!(
                     "the caller's pod is not known to this server yet, and --allow {:?} depends on it; retry the call \

@@ -1,7 +1,7 @@
 //! Looks up the pod of a UID, name, IP address, container, process or cgroup in one snapshot.
 //!
-//! UIDs, names and IP addresses are fields of a pod. The other keys lead to a [`PodLocation`], which names the pod. A
-//! pod that the caller may not see is treated as if it did not exist.
+//! UIDs, names and IP addresses are fields of a pod. The other keys lead to a [`PodLocation`], which names
+//! the pod. A pod that the caller may not see is treated as if it did not exist.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,11 +27,13 @@ const MAX_CANDIDATES: usize = 3;
 pub struct FoundPod {
     /// The encoded pod, with the fields that the caller requested and may see.
     pub pod: Bytes,
-    /// The container that the key identifies. `None` if it identifies none, or if the caller may not see its ID.
+    /// The container that the key identifies. `None` if it identifies none, or if the caller may not see its
+    /// ID.
     pub container_id: Option<ContainerId>,
     /// The name of that container, if a source has reported it.
     pub container_name: Option<Arc<str>>,
-    /// The ID of the container or sandbox, if only the kernel shows it so far. The runtime will probably report it soon.
+    /// The ID of the container or sandbox, if only the kernel shows it so far. The runtime will probably
+    /// report it soon.
     pub unreported_id: Option<ContainerId>,
     /// Whether the pod has been deleted. This is then its last state.
     pub is_deleted: bool,
@@ -59,7 +61,8 @@ pub(super) struct Search<'a> {
     pub(super) grant: &'a Grant,
     /// The fields to return, of those that `grant` shows.
     pub(super) fields: &'a Mask,
-    /// Whether a lookup by UID, name or address returns deleted pods. By address, it then also returns finished pods.
+    /// Whether a lookup by UID, name or address returns deleted pods. By address, it then also returns
+    /// finished pods.
     pub(super) finds_ended: bool,
     /// How long a finished pod is found by the address that it has released.
     pub(super) released_for: Duration,
@@ -86,7 +89,8 @@ impl Search<'_> {
     fn find_located(&self, key: &LookupKey, located: Located) -> Result<FoundPod, LookupError> {
         match located {
             Located::Found(location) => self.find_location(key, &location),
-            // The reason can describe processes and cgroups outside of the namespaces that this caller may see.
+            // The reason can describe processes and cgroups outside of the namespaces that this caller may
+            // see.
             Located::NotYet(_) | Located::Never(_) if !self.sees_all_namespaces() => {
                 Err(not_yet(format!("{} not found", key.subject())))
             }
@@ -106,8 +110,8 @@ impl Search<'_> {
         }
     }
 
-    /// Finds the pod of a cgroup ID. Unless the cgroup is certainly in no pod that the caller may see, the message of a failure
-    /// begins with [`UNKNOWN_CGROUP`].
+    /// Finds the pod of a cgroup ID. Unless the cgroup is certainly in no pod that the caller may see, the
+    /// message of a failure begins with [`UNKNOWN_CGROUP`].
     fn find_cgroup(&self, key: &LookupKey, id: CgroupId) -> Result<FoundPod, LookupError> {
         // A cgroup never changes its pod. One of a hidden pod and one of the host must get the same answer.
         let hidden = || never(format!("{} not found", key.subject()));
@@ -127,7 +131,8 @@ impl Search<'_> {
         }
     }
 
-    /// Finds a pod by its UID or name. Prefers pods that exist, then those that do not terminate, then the newest.
+    /// Finds a pod by its UID or name. Prefers pods that exist, then those that do not terminate, then the
+    /// newest.
     fn find_by_field<'a>(
         &self,
         key: &LookupKey,
@@ -151,7 +156,8 @@ impl Search<'_> {
 
     /// Finds the pod that has an address, or else the last one that had it recently.
     ///
-    /// The status of a pod that has finished or lost its sandbox still shows its address, but the next pod can have it.
+    /// The status of a pod that has finished or lost its sandbox still shows its address, but the next pod
+    /// can have it.
     fn find_by_address(&self, key: &LookupKey, ip: IpAddr) -> Result<FoundPod, LookupError> {
         let pods = || self.pods.by_ip(ip).filter(|record| self.may_see(record));
         let mut active = Vec::new();
@@ -194,7 +200,8 @@ impl Search<'_> {
         // Each pod, and whether it is deleted.
         let ended = finished.into_iter().map(|pod| (pod, false)).chain(deleted.map(|pod| (pod, true)));
 
-        // Ignore pods that finished long ago. A later pod with this address may be deleted and forgotten by now.
+        // Ignore pods that finished long ago. A later pod with this address may be deleted and forgotten by
+        // now.
         let now = Now::read().unix_seconds;
         let oldest = now.saturating_sub_unsigned(self.released_for.as_secs());
         let released_at = |pod: &Record| {
@@ -214,8 +221,8 @@ impl Search<'_> {
         Some(FoundPod { is_address_released: true, ..self.found_pod(pod, None, is_deleted) })
     }
 
-    /// Finds the one container or sandbox whose ID is `prefix` or begins with it. Also searches the cgroups, because a
-    /// new container has one before any source reports it.
+    /// Finds the one container or sandbox whose ID is `prefix` or begins with it. Also searches the cgroups,
+    /// because a new container has one before any source reports it.
     fn find_container(&self, prefix: &str) -> Result<Located, LookupError> {
         // One more than a message names, to know whether there are more.
         let limit = MAX_CANDIDATES + 1;
@@ -316,13 +323,14 @@ impl Search<'_> {
     /// Describes a pod, and the `container` or sandbox that has led to it, as far as the caller may see them.
     fn found_pod(&self, record: &Record, container: Option<&ContainerId>, is_deleted: bool) -> FoundPod {
         let reported = container.and_then(|id| record.containers().iter().find(|known| known.id == *id));
-        // A sandbox is not a container of the pod. The runtime creates it first. So while the pod has no known ID,
-        // assume that an unknown one is the sandbox.
+        // A sandbox is not a container of the pod. The runtime creates it first. So while the pod has no
+        // known ID, assume that an unknown one is the sandbox.
         let is_sandbox = match reported {
             Some(reported) => reported.name.is_none(),
             None => self.has_sandboxes && record.containers().is_empty(),
         };
-        // This includes an assumed sandbox: on a busy node, the first container can start before the runtime is read.
+        // This includes an assumed sandbox: on a busy node, the first container can start before the runtime
+        // is read.
         let is_unreported = reported.is_none() && !is_deleted && self.has_sandboxes;
 
         let may_see = |field| self.grant.require_visible([field]).is_ok();

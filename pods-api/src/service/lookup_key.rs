@@ -27,8 +27,8 @@ pub enum LookupKey {
 }
 
 impl LookupKey {
-    /// The fields of a pod that a lookup by this key reveals. Every caller may use UIDs, as in GetPod. Processes and
-    /// cgroups are not fields of a pod.
+    /// The fields of a pod that a lookup by this key reveals. Every caller may use UIDs, as in GetPod.
+    /// Processes and cgroups are not fields of a pod.
     pub(super) fn fields(&self) -> &'static [&'static str] {
         match self {
             Self::Uid(_) | Self::Process(_) | Self::CgroupPath(_) | Self::Cgroup(_) => &[],

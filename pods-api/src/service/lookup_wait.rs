@@ -17,18 +17,19 @@ use crate::access::{Resource, Share};
 /// The longest wait.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
-/// The longest wait for the name of a new container. It is short, because a cgroup that is no container never gets one.
+/// The longest wait for the name of a new container. It is short, because a cgroup that is no container never
+/// gets one.
 const MAX_NAME_WAIT: Duration = Duration::from_secs(1);
-/// How often a waiting lookup searches for a process again. Without eBPF, the server gets no event when a process moves
-/// or ends. Each search opens files in `/proc`, so publications do not cause further searches.
+/// How often a waiting lookup searches for a process again. Without eBPF, the server gets no event when a
+/// process moves or ends. Each search opens files in `/proc`, so publications do not cause further searches.
 const PROCESS_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest wait until the server has read the events of new cgroups. A lookup without `wait` has it, too.
 const MAX_EVENT_WAIT: Duration = Duration::from_millis(200);
 
 /// Looks up pods for callers that can wait for them.
 ///
-/// Wakes the waiting lookups when the store publishes a snapshot, or when the `kernel` thread publishes its tables. All
-/// of them then search again, so their number is limited.
+/// Wakes the waiting lookups when the store publishes a snapshot, or when the `kernel` thread publishes its
+/// tables. All of them then search again, so their number is limited.
 #[derive(Debug, Default)]
 pub struct Lookups(Notify);
 
@@ -39,8 +40,8 @@ impl Wake for Lookups {
 }
 
 impl PodReader<'_> {
-    /// Finds a pod, as [`Lookups::find`] does, but does not wait. `None` if there is no such pod yet, if only the kernel
-    /// shows the container, if only `/proc` shows the process, or if the lookup fails.
+    /// Finds a pod, as [`Lookups::find`] does, but does not wait. `None` if there is no such pod yet, if only
+    /// the kernel shows the container, if only `/proc` shows the process, or if the lookup fails.
     #[must_use]
     pub fn find_at_once(&self, key: &LookupKey, fields: &VisibleFields) -> Option<FoundPod> {
         self.answer_at_once(key, fields)?.ok()
@@ -103,9 +104,9 @@ impl Lookups {
         lookups
     }
 
-    /// Finds a pod, and returns these fields of it. If there is none, waits for it up to `wait`, but at most a minute.
-    /// By name or address, returns a deleted pod only after the wait, because the next pod can have the same key. By
-    /// address, this also applies to a finished pod.
+    /// Finds a pod, and returns these fields of it. If there is none, waits for it up to `wait`, but at most
+    /// a minute. By name or address, returns a deleted pod only after the wait, because the next pod can have
+    /// the same key. By address, this also applies to a finished pod.
     ///
     /// # Errors
     /// There is no such pod, several pods match, or the caller's rule hides the field that the key names.

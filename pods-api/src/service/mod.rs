@@ -1,9 +1,9 @@
-//! What this server offers, independent of the protocol. Decides who may call, selects the pods that a caller may see,
-//! and reads, watches and looks up these pods.
+//! What this server offers, independent of the protocol. Decides who may call, selects the pods that a caller
+//! may see, and reads, watches and looks up these pods.
 //!
-//! A protocol creates a [`Caller`] for each connection, admits each call with [`Service::admit`], and reads pods
-//! through a [`PodReader`]. It translates requests into the types of this module, and each [`Refusal`] into a status of
-//! the protocol.
+//! A protocol creates a [`Caller`] for each connection, admits each call with [`Service::admit`], and reads
+//! pods through a [`PodReader`]. It translates requests into the types of this module, and each [`Refusal`]
+//! into a status of the protocol.
 //!
 //! The module does no I/O. Any thread can call it.
 

@@ -1,7 +1,7 @@
 //! Reads and watches pods on behalf of a caller, who sees only what its rule grants.
 //!
-//! Only a [`PodReader`] creates [`VisibleFields`] and a [`Selection`], and all answers need them. So a protocol cannot
-//! show a field or a pod that the rule hides.
+//! Only a [`PodReader`] creates [`VisibleFields`] and a [`Selection`], and all answers need them. So a
+//! protocol cannot show a field or a pod that the rule hides.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -51,13 +51,14 @@ pub struct WatchRequest {
     pub selection: Selection,
     /// Whether a slow watch continues with the newest state of each pod instead of ending.
     pub coalesce: bool,
-    /// Continues after this revision, or starts with all pods if it is 0. In both cases events have revisions. `None`
-    /// starts with all pods, and events have no revisions.
+    /// Continues after this revision, or starts with all pods if it is 0. In both cases events have
+    /// revisions. `None` starts with all pods, and events have no revisions.
     pub resume: Option<Revision>,
 }
 
 impl<'a> PodReader<'a> {
-    /// Returns the fields of `wanted` that the caller may see. The result stays valid for the caller's later calls.
+    /// Returns the fields of `wanted` that the caller may see. The result stays valid for the caller's later
+    /// calls.
     #[must_use]
     pub fn fields(&self, wanted: &Mask) -> VisibleFields {
         VisibleFields(wanted.intersection(&self.grant.visible_fields))

@@ -1,6 +1,7 @@
-//! Counts and logs refused calls, and watches that end because their client is too slow.
-//! Each caller is logged at most once a minute, so that callers cannot flood the log. A reason can contain text that a
-//! caller has chosen, such as the name of its program. So it is logged as a string, which the log quotes and escapes.
+//! Counts and logs refused calls, and watches that end because their client is too slow. Each caller is
+//! logged at most once a minute, so that callers cannot flood the log. A reason can contain text that a
+//! caller has chosen, such as the name of its program. So it is logged as a string, which the log quotes and
+//! escapes.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -123,8 +124,8 @@ impl RefusalLog {
         );
     }
 
-    /// Counts a request whose token the server does not accept, and logs it at most once a minute. `claimed` is the pod
-    /// that the token names.
+    /// Counts a request whose token the server does not accept, and logs it at most once a minute. `claimed`
+    /// is the pod that the token names.
     pub(crate) fn report_token(
         &self,
         address: IpAddr,
@@ -164,8 +165,8 @@ impl<K> Default for LoggedCallers<K> {
 }
 
 impl<K: Eq + Hash> LoggedCallers<K> {
-    /// Registers a call to log. If it must be logged, returns how many calls of the caller were refused without being
-    /// logged since the last one that was.
+    /// Registers a call to log. If it must be logged, returns how many calls of the caller were refused
+    /// without being logged since the last one that was.
     fn register(&self, caller: K, now: Instant) -> Option<u64> {
         let mut logged = lock(&self.0);
         if let Some(known) = logged.get_mut(&caller) {

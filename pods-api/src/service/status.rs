@@ -25,7 +25,8 @@ pub struct ServerStatus {
     pub commit: String,
     /// The state of each part of the server.
     pub checks: Vec<ReadinessCheck>,
-    /// Whether the server watches the kubelet's Pods API. If not, only the API server has the results of probes.
+    /// Whether the server watches the kubelet's Pods API. If not, only the API server has the results of
+    /// probes.
     #[serde(rename = "kubeletConnected", default)]
     pub is_kubelet_connected: bool,
 }
@@ -65,8 +66,8 @@ impl CheckState {
 }
 
 impl Service {
-    /// Returns the status of the server, also before it is ready. A caller with restrictions gets no details, because
-    /// they name files and static pods.
+    /// Returns the status of the server, also before it is ready. A caller with restrictions gets no details,
+    /// because they name files and static pods.
     ///
     /// # Errors
     /// The policy refuses the call, or the server starts or stops at this moment.

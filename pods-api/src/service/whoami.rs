@@ -1,5 +1,5 @@
-//! What the server knows about a caller. Every caller may ask, even one that no rule admits, because the answer
-//! contains nothing about others.
+//! What the server knows about a caller. Every caller may ask, even one that no rule admits, because the
+//! answer contains nothing about others.
 
 use std::sync::Arc;
 

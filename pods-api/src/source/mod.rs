@@ -1,5 +1,5 @@
-//! The sources of pods. Each one runs on a thread of its own, and sends updates to `pod/store`. Only `kernel` sends
-//! what it finds to `cri`.
+//! The sources of pods. Each one runs on a thread of its own, and sends updates to `pod/store`. Only `kernel`
+//! sends what it finds to `cri`.
 
 pub mod apiserver;
 pub mod cri;

@@ -1,8 +1,8 @@
 //! The boot in which the pods were saved, and the container runtime that had them.
 //!
-//! The file has four lines: the format, the [`PodsFileId`], the kernel's boot ID, and the runtime's socket. The last two
-//! are empty if they are not known. It counts only for the file of pods that it names: after a rollback, a version that
-//! does not know this file saves the pods of later boots, and leaves it as it is.
+//! The file has four lines: the format, the [`PodsFileId`], the kernel's boot ID, and the runtime's socket.
+//! The last two are empty if they are not known. It counts only for the file of pods that it names: after a
+//! rollback, a version that does not know this file saves the pods of later boots, and leaves it as it is.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};

@@ -33,8 +33,8 @@ impl LoadError {
     }
 }
 
-/// Replaces a file of the state directory, which is created if it is missing. After a crash, the file has either the
-/// old or the new content. Only its owner can read it. Does nothing after a handover.
+/// Replaces a file of the state directory, which is created if it is missing. After a crash, the file has
+/// either the old or the new content. Only its owner can read it. Does nothing after a handover.
 pub(crate) fn replace_file(
     directory: &Path,
     name: &str,
@@ -50,7 +50,8 @@ pub(super) fn write_and_rename(
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    // Another server can use the same directory, for example while it ends, so each has its own name for the new file.
+    // Another server can use the same directory, for example while it ends, so each has its own name for the
+    // new file.
     let new = directory.join(format!("{name}{UNFINISHED}{}", std::process::id()));
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
     // Shows `remove_unfinished_files` that the writer lives. Not all file systems have locks.
@@ -80,8 +81,8 @@ fn fill_and_rename(
     fs::rename(from, to)
 }
 
-/// Appends to a file that has `length` bytes. After a crash, the file can have any part of the new ones. Does nothing
-/// after a handover.
+/// Appends to a file that has `length` bytes. After a crash, the file can have any part of the new ones. Does
+/// nothing after a handover.
 pub(super) fn append_to_file(
     directory: &Path,
     name: &str,
@@ -115,8 +116,8 @@ pub(super) fn remove_file(directory: &Path, name: &str) -> io::Result<()> {
 /// Reads and parses a file. Returns `None` if there is none.
 ///
 /// # Errors
-/// The file cannot be read, or `parse` rejects it. In the second case, it is renamed to `NAME.unusable`. So the next
-/// start does not report it again, the next save does not overwrite it, and it can be examined.
+/// The file cannot be read, or `parse` rejects it. In the second case, it is renamed to `NAME.unusable`. So
+/// the next start does not report it again, the next save does not overwrite it, and it can be examined.
 pub(super) fn try_load_file<T, E: Display>(
     directory: &Path,
     name: &str,
@@ -175,8 +176,8 @@ pub(super) fn or_warn<T>(loaded: Result<Option<T>, String>) -> Option<T> {
     }
 }
 
-/// Removes the files that a server was writing when it was killed, in a directory and in those directly below it.
-/// Leaves those that a running server writes.
+/// Removes the files that a server was writing when it was killed, in a directory and in those directly below
+/// it. Leaves those that a running server writes.
 pub(crate) fn remove_unfinished_files(directory: &Path) {
     // Directories and entries that cannot be read are skipped.
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();

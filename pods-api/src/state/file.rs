@@ -1,7 +1,8 @@
 //! The file of saved pods.
 //!
-//! It contains a line that names the format, the time, the node's name, the pods, and a CRC-32 of everything before it.
-//! The length of the name and of each pod precedes them. Every release reads this format, so a rollback has pods, too.
+//! It contains a line that names the format, the time, the node's name, the pods, and a CRC-32 of everything
+//! before it. The length of the name and of each pod precedes them. Every release reads this format, so a
+//! rollback has pods, too.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -122,12 +123,12 @@ impl SavedPods {
         String::from_utf8(CheckedFile::new(file).ok()?.node).ok()
     }
 
-    /// Reads the saved pods of this node, with the changes in the journal. Returns `None` if there are none. If the
-    /// node has rebooted since, their containers have ended.
+    /// Reads the saved pods of this node, with the changes in the journal. Returns `None` if there are none.
+    /// If the node has rebooted since, their containers have ended.
     ///
     /// # Errors
-    /// The file cannot be read, is damaged, or belongs to another node. A file that was read is moved aside, so that the
-    /// next save does not overwrite it and it can be examined.
+    /// The file cannot be read, is damaged, or belongs to another node. A file that was read is moved aside,
+    /// so that the next save does not overwrite it and it can be examined.
     pub(crate) fn load(directory: &Path, node: &NodeName, pool: &PodPool) -> Result<Option<Self>, String> {
         // The journal comes first. If a running server replaces the file meanwhile, that has all changes.
         let journal = SavedJournal::open(directory);

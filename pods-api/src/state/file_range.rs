@@ -15,7 +15,8 @@ use super::directory::LoadError;
 /// How much is read at once for a checksum.
 const PIECE_BYTES: u64 = 64 << 10;
 
-/// Some bytes of an open file. Each `take` method removes bytes from the front, and fails if there are too few.
+/// Some bytes of an open file. Each `take` method removes bytes from the front, and fails if there are too
+/// few.
 #[derive(Debug, Clone)]
 pub(super) struct FileRange {
     file: Rc<File>,

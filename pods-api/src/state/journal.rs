@@ -1,12 +1,12 @@
 //! The journal: the pods that have changed since the file of saved pods was written.
 //!
-//! After a line that names the format, each save appends one entry: the length of its body, the body, and a CRC-32. The
-//! body has the time, and for each pod its UID and its encoding, each after its length. A pod that has left has an empty
-//! encoding.
+//! After a line that names the format, each save appends one entry: the length of its body, the body, and a
+//! CRC-32. The body has the time, and for each pod its UID and its encoding, each after its length. A pod
+//! that has left has an empty encoding.
 //!
-//! The checksum also covers the [`PodsFileId`], so an entry is valid only for the file that it continues. A version
-//! without a journal can therefore replace that file, and leave the journal. Reading ends at the first entry that is not
-//! valid, so a save counts completely or not at all.
+//! The checksum also covers the [`PodsFileId`], so an entry is valid only for the file that it continues. A
+//! version without a journal can therefore replace that file, and leave the journal. Reading ends at the
+//! first entry that is not valid, so a save counts completely or not at all.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -56,8 +56,8 @@ impl JournalWriter {
     /// Appends one entry.
     ///
     /// # Errors
-    /// The journal would be larger than the file that it continues, someone else has changed one of the two, or the write
-    /// fails. Save all pods then.
+    /// The journal would be larger than the file that it continues, someone else has changed one of the two,
+    /// or the write fails. Save all pods then.
     pub(super) fn append(mut self, directory: &Path, changed: &ChangedPods) -> io::Result<Self> {
         let length = self.length + NUMBER_BYTES + body_length(changed) + CHECKSUM_BYTES;
         if length > self.base.length {

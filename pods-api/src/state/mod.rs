@@ -1,8 +1,8 @@
 //! The state directory, which keeps data for the next start of the server:
 //!
-//! - The pods that were served last, in a file and a journal of later changes. [`StateSaver`] writes them while the
-//!   server runs. At the next start, the API server source sends them if the API server does not list pods. The store
-//!   always gets those that were terminating.
+//! - The pods that were served last, in a file and a journal of later changes. [`StateSaver`] writes them
+//!   while the server runs. At the next start, the API server source sends them if the API server does not
+//!   list pods. The store always gets those that were terminating.
 //! - The boot in which they were saved, so that no container of an earlier boot is shown as running.
 //! - The node's name, if it is not the host name.
 //! - The node that the CA key and the root token belong to ([`SecretsOwner`]).

@@ -1,7 +1,7 @@
 //! The name of this node, for a start at which neither the credentials nor the API server have it.
 //!
-//! The file has two lines: the host name and the node's name. It counts only for that host name, because the state
-//! directory can be part of a disk image from which other machines are created.
+//! The file has two lines: the host name and the node's name. It counts only for that host name, because the
+//! state directory can be part of a disk image from which other machines are created.
 
 use std::io::{self, Write as _};
 use std::path::Path;

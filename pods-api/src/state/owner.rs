@@ -1,7 +1,8 @@
 //! Which node the CA key and the root token in the state directory belong to.
 //!
-//! The directory can be part of a disk image, and each node from that image needs its own secrets. A renamed node looks
-//! the same as such a clone. So the old secrets move to `former-secrets/NAME`, and return if the node gets that name again.
+//! The directory can be part of a disk image, and each node from that image needs its own secrets. A renamed
+//! node looks the same as such a clone. So the old secrets move to `former-secrets/NAME`, and return if the
+//! node gets that name again.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -25,7 +26,8 @@ pub(crate) struct SecretsOwner {
 }
 
 impl SecretsOwner {
-    /// Moves the secrets of another node aside. Records the owner if there are secrets, or if the server `needs_secrets`.
+    /// Moves the secrets of another node aside. Records the owner if there are secrets, or if the server
+    /// `needs_secrets`.
     pub(crate) fn claim(&self, directory: &Path, needs_secrets: bool) -> io::Result<()> {
         let has_secrets = SECRETS.iter().any(|name| directory.join(name).exists());
         if !has_secrets && !needs_secrets {

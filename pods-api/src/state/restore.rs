@@ -1,7 +1,7 @@
 //! Restores the files of the state directory if someone removes them while the server runs.
 //!
-//! The server keeps each file open that it has read or written, so the content outlives the name. That takes a
-//! descriptor for each file and no memory, and a module that saves a file has nothing more to do.
+//! The server keeps each file open that it has read or written, so the content outlives the name. That takes
+//! a descriptor for each file and no memory, and a module that saves a file has nothing more to do.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -58,14 +58,16 @@ pub(crate) fn keep_file(directory: &Path, name: &str) {
         return;
     }
     let path = directory.join(name);
-    // Outdated content must not come back. Closing the old file frees its blocks, so that happens without the lock.
+    // Outdated content must not come back. Closing the old file frees its blocks, so that happens without the
+    // lock.
     let _old = match File::open(&path) {
         Ok(file) => kept().files.insert(path, Arc::new(file)),
         Err(_) => kept().files.remove(&path),
     };
 }
 
-/// Restores the removed files at once, because another server is about to read them. Also waits for the queued writes.
+/// Restores the removed files at once, because another server is about to read them. Also waits for the
+/// queued writes.
 pub(crate) async fn restore_files() {
     let restore = Blocking::Disk.run(|| {
         if !removed().is_empty() {

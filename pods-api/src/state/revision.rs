@@ -1,9 +1,9 @@
 //! Revisions that never go backwards, even if the process restarts and the clock is set back.
 //!
-//! The first revision of a process is the time in microseconds. Pods change less often than once in a microsecond, so
-//! earlier processes have used smaller revisions, unless the clock was set back. For this case, the state directory
-//! contains a high-water mark: a revision that is greater than all that were used. The next process starts at the mark
-//! if the clock shows less.
+//! The first revision of a process is the time in microseconds. Pods change less often than once in a
+//! microsecond, so earlier processes have used smaller revisions, unless the clock was set back. For this
+//! case, the state directory contains a high-water mark: a revision that is greater than all that were used.
+//! The next process starts at the mark if the clock shows less.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -52,7 +52,8 @@ impl RevisionMark {
         directory.join(FILE).exists()
     }
 
-    /// Whether another process has saved a higher mark since this one started, and so can have used higher revisions.
+    /// Whether another process has saved a higher mark since this one started, and so can have used higher
+    /// revisions.
     pub(crate) fn is_overtaken(&self) -> bool {
         let stored = self.directory.as_deref().and_then(|directory| read(directory).ok().flatten());
         stored.is_some_and(|stored| stored > self.mark)

@@ -35,7 +35,8 @@ impl SavedFile {
         Self { directory: directory.to_owned(), name, changed: Notify::new() }
     }
 
-    /// Reads the file. Returns the default if it is missing or damaged, because the API server has everything again.
+    /// Reads the file. Returns the default if it is missing or damaged, because the API server has everything
+    /// again.
     pub(crate) fn load<T: DeserializeOwned + Default>(&self) -> T {
         load_file(&self.directory, self.name, |text| serde_json::from_slice(&text)).unwrap_or_default()
     }

@@ -1,8 +1,9 @@
 //! Saves the served pods while the server runs. Runs on the thread `state`.
 //!
-//! A save appends the changed pods to the journal. To *fold* the journal is to write all pods to a new file, and to
-//! remove the journal. The saver folds it when it is as large as that file, so on average it writes each change twice.
-//! It also folds it before another server reads the pods, which may be a version that reads no journal.
+//! A save appends the changed pods to the journal. To *fold* the journal is to write all pods to a new file,
+//! and to remove the journal. The saver folds it when it is as large as that file, so on average it writes
+//! each change twice. It also folds it before another server reads the pods, which may be a version that
+//! reads no journal.
 
 use std::io;
 use std::path::PathBuf;
@@ -62,7 +63,8 @@ impl SaveReport {
 pub(crate) struct SaveTrigger(Sender<oneshot::Sender<()>>);
 
 impl SaveTrigger {
-    /// Waits until the pods are saved, or that has failed. Returns at once if another request waits for the thread.
+    /// Waits until the pods are saved, or that has failed. Returns at once if another request waits for the
+    /// thread.
     pub(crate) async fn save(&self) {
         let (request, done) = oneshot::channel();
         // If the queue is full, this drops the request, which completes `done`.
@@ -83,11 +85,12 @@ pub(crate) struct StateSaver {
 }
 
 impl StateSaver {
-    /// Starts the thread. It saves nothing until `is_complete` says that the store has the pods of the API server.
-    /// `runtime_socket` returns the socket of the container runtime once that has had one of them.
+    /// Starts the thread. It saves nothing until `is_complete` says that the store has the pods of the API
+    /// server. `runtime_socket` returns the socket of the container runtime once that has had one of them.
     ///
     /// # Errors
-    /// The thread cannot be started. A directory that cannot be written is no error: the report and the log name it.
+    /// The thread cannot be started. A directory that cannot be written is no error: the report and the log
+    /// name it.
     pub(crate) fn spawn(
         directory: PathBuf,
         node: NodeName,

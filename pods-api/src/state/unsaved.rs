@@ -35,7 +35,8 @@ impl UnsavedPods {
         self.changed().as_ref().is_some_and(BTreeMap::is_empty)
     }
 
-    /// Removes the changed pods. `None` means that all pods must be saved, from a snapshot that is loaded after this call.
+    /// Removes the changed pods. `None` means that all pods must be saved, from a snapshot that is loaded
+    /// after this call.
     pub(super) fn take(&self) -> Option<ChangedPods> {
         self.changed().replace(ChangedPods::new())
     }

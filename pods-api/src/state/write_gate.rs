@@ -1,7 +1,7 @@
 //! Stops all writes to the state directory once another server has taken it over.
 //!
-//! The gate is global, because the directory belongs to the whole process, and so that a module that saves a file cannot
-//! forget to ask.
+//! The gate is global, because the directory belongs to the whole process, and so that a module that saves a
+//! file cannot forget to ask.
 
 use std::io;
 use std::sync::{Mutex, PoisonError, RwLock};
@@ -9,14 +9,16 @@ use std::time::Instant;
 
 use crate::util::lock;
 
-/// Whether this process may write. Each write holds it for reading, so [`stop_writing`] waits for those that have begun.
+/// Whether this process may write. Each write holds it for reading, so [`stop_writing`] waits for those that
+/// have begun.
 static MAY_WRITE: RwLock<bool> = RwLock::new(true);
 
-/// When each thread that writes has begun. Locked for a moment by these threads, and by those that report the status.
+/// When each thread that writes has begun. Locked for a moment by these threads, and by those that report the
+/// status.
 static WRITING: Mutex<Vec<Instant>> = Mutex::new(Vec::new());
 
-/// Runs `write`, which changes the state directory. After [`stop_writing`], does nothing and reports success, because
-/// the new server saves its own state. `write` must not call this function again.
+/// Runs `write`, which changes the state directory. After [`stop_writing`], does nothing and reports success,
+/// because the new server saves its own state. `write` must not call this function again.
 pub(crate) fn unless_replaced(write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let may_write = MAY_WRITE.read().unwrap_or_else(PoisonError::into_inner);
     if *may_write { timed(write) } else { Ok(()) }

@@ -64,7 +64,8 @@ impl Blocking {
         Ok(())
     }
 
-    /// Runs a call, and returns its result. If the call panics, this never returns, and the supervisor ends the process.
+    /// Runs a call, and returns its result. If the call panics, this never returns, and the supervisor ends
+    /// the process.
     pub(crate) async fn run<T: Send + 'static>(self, call: impl FnOnce() -> T + Send + 'static) -> T {
         let permit = self.free_thread().await;
         self.run_on(permit, call).await
@@ -111,8 +112,8 @@ impl Blocking {
         }
     }
 
-    /// Queues a call, and does not wait. The caller must not queue another one before this one has begun. Without threads, runs it
-    /// at once.
+    /// Queues a call, and does not wait. The caller must not queue another one before this one has begun.
+    /// Without threads, runs it at once.
     pub(crate) fn submit(self, call: impl FnOnce() + Send + 'static) {
         match POOLS[self as usize].get() {
             Some(pool) => {

@@ -7,7 +7,8 @@ pub(crate) fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item 
     std::iter::successors(Some(error), |&error| error.source())
 }
 
-/// Returns the messages of an error and its causes, separated by colons. Omits a cause whose message is already there.
+/// Returns the messages of an error and its causes, separated by colons. Omits a cause whose message is
+/// already there.
 pub(crate) fn with_causes(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     for cause in chain(error).skip(1).map(ToString::to_string) {

@@ -1,4 +1,5 @@
-//! The commit that the program was built from. `main` passes it in, so that the library does not depend on it.
+//! The commit that the program was built from. `main` passes it in, so that the library does not depend on
+//! it.
 
 use std::sync::OnceLock;
 

@@ -9,8 +9,8 @@ use http::{HeaderValue, Request, Uri, header};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tower::BoxError;
 
-/// How often an HTTP/2 connection to the API server sends a ping. If that has no answer within [`PING_TIMEOUT`], the
-/// connection closes, and its requests fail. client-go has the same times.
+/// How often an HTTP/2 connection to the API server sends a ping. If that has no answer within
+/// [`PING_TIMEOUT`], the connection closes, and its requests fail. client-go has the same times.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -1,4 +1,5 @@
-//! Formats durations as kubectl prints them, such as `5m` or `2d3h`, for tables and for the state of the server.
+//! Formats durations as kubectl prints them, such as `5m` or `2d3h`, for tables and for the state of the
+//! server.
 
 use std::time::{Duration, Instant};
 

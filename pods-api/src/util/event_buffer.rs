@@ -4,8 +4,8 @@ use bytes::{Buf as _, Bytes, BytesMut};
 
 /// The longest event that is accepted.
 ///
-/// By default, etcd stores objects of up to 1.5 MiB, and the API server accepts 3 MiB. Some clusters raise the limit of
-/// etcd, and JSON encodes some characters in six bytes. 16 MiB is enough for both.
+/// By default, etcd stores objects of up to 1.5 MiB, and the API server accepts 3 MiB. Some clusters raise
+/// the limit of etcd, and JSON encodes some characters in six bytes. 16 MiB is enough for both.
 pub(crate) const MAX_EVENT_BYTES: usize = 16 << 20;
 
 /// In a protobuf watch, a big-endian length of four bytes precedes each event.

@@ -6,7 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// Identifies the content of a file. The version changes when the file is written, or replaced by another one.
+/// Identifies the content of a file. The version changes when the file is written, or replaced by another
+/// one.
 ///
 /// This uses the change time (ctime). Programs can set the modification time, as `cp -p` and `tar` do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

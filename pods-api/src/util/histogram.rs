@@ -1,10 +1,11 @@
 //! A histogram of durations, to which threads add without waiting for each other.
 //!
-//! Each thread has its own buckets, 6.5 kB, which it allocates with its first duration. A reader sums those of all
-//! threads. hdrhistogram only computes the quantiles: its recorders make a reader wait for their next value.
+//! Each thread has its own buckets, 6.5 kB, which it allocates with its first duration. A reader sums those
+//! of all threads. hdrhistogram only computes the quantiles: its recorders make a reader wait for their next
+//! value.
 //!
-//! A duration is rounded up to two decimal digits. So a bound such as 3 ms is also the bound of a bucket, and the counts
-//! for Prometheus are exact.
+//! A duration is rounded up to two decimal digits. So a bound such as 3 ms is also the bound of a bucket, and
+//! the counts for Prometheus are exact.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,8 +13,8 @@ use std::time::Duration;
 use crossbeam::utils::CachePadded;
 use thread_local::ThreadLocal;
 
-/// The upper bounds of the buckets are 110 ns, 120 ns, ... 1 µs, 1.1 µs, ... 100 s. The last one also has all longer
-/// durations.
+/// The upper bounds of the buckets are 110 ns, 120 ns, ... 1 µs, 1.1 µs, ... 100 s. The last one also has all
+/// longer durations.
 const BUCKETS: usize = 9 * BUCKETS_PER_DECADE;
 const BUCKETS_PER_DECADE: usize = 90;
 
@@ -48,7 +49,8 @@ impl DurationHistogram {
 /// The content of a [`DurationHistogram`] at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct RecordedDurations {
-    /// The upper bound in nanoseconds and the count of each bucket in use. A bound can occur once for each thread.
+    /// The upper bound in nanoseconds and the count of each bucket in use. A bound can occur once for each
+    /// thread.
     buckets: Vec<(u64, u64)>,
     pub(crate) sum: Duration,
 }
@@ -58,7 +60,8 @@ impl RecordedDurations {
         self.buckets.iter().map(|(_, count)| count).sum()
     }
 
-    /// Counts each duration for the first of the ascending bounds that it does not exceed. One more count has the rest.
+    /// Counts each duration for the first of the ascending bounds that it does not exceed. One more count has
+    /// the rest.
     pub(crate) fn counts_by(&self, bounds_seconds: &[f64]) -> Vec<u64> {
         let mut counts = vec![0; bounds_seconds.len() + 1];
         for &(nanoseconds, count) in &self.buckets {

@@ -31,7 +31,8 @@ impl StopSignals {
     }
 }
 
-/// A thread with its own tokio runtime, which runs one future. The future may block, because no other one runs there.
+/// A thread with its own tokio runtime, which runs one future. The future may block, because no other one
+/// runs there.
 ///
 /// Dropping this drops the future, and waits for the end of the thread.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! How `pods-api probe` reaches the server of its own container.
 //!
-//! During an upgrade, two servers share the node's network, its process IDs and all listening sockets. Only their mount
-//! namespaces differ. So each listens at an abstract socket that is named after this namespace, and sends one line to
-//! each client: [`READY`], or why it is not ready.
+//! During an upgrade, two servers share the node's network, its process IDs and all listening sockets. Only
+//! their mount namespaces differ. So each listens at an abstract socket that is named after this namespace,
+//! and sends one line to each client: [`READY`], or why it is not ready.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;

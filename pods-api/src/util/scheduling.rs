@@ -12,8 +12,9 @@ const SLICE_NANOS: u64 = 100_000;
 
 /// Asks for a short time slice for the calling thread, which is on the path of a call or of an exit.
 ///
-/// On a saturated CPU, Linux 6.12 and later then run the thread sooner after a wake-up. Older kernels ignore the request. If all
-/// threads had the slice, work in the background would compete with these threads, and exits would arrive later.
+/// On a saturated CPU, Linux 6.12 and later then run the thread sooner after a wake-up. Older kernels ignore
+/// the request. If all threads had the slice, work in the background would compete with these threads, and
+/// exits would arrive later.
 pub(crate) fn ask_for_short_slice() {
     static REFUSED: Once = Once::new();
     if let Err(error) = set_slice() {
@@ -35,7 +36,8 @@ fn set_slice() -> io::Result<()> {
         sched_deadline: 0,
         sched_period: 0,
     };
-    // SAFETY: the kernel reads `size` bytes of `attributes`, which outlives the call. It writes there only if `size` is invalid.
+    // SAFETY: the kernel reads `size` bytes of `attributes`, which outlives the call. It writes there only if
+    // `size` is invalid.
     match unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
@@ -49,9 +51,10 @@ pub(crate) fn can_preempt_programs() -> bool {
 
 /// Keeps the calling thread, which the eBPF programs wake, from making the kernel skip them.
 ///
-/// From Linux 7.0 on, the thread could preempt an exiting task in `pods_exit`. If many containers end at once on one CPU, the kernel
-/// would skip the program for about half of them. With `SCHED_BATCH`, the thread waits after a wake-up until the running task sleeps
-/// or has had its time slice. The thread must not ask for a short slice, because that shortens the slice of the running task, too.
+/// From Linux 7.0 on, the thread could preempt an exiting task in `pods_exit`. If many containers end at once
+/// on one CPU, the kernel would skip the program for about half of them. With `SCHED_BATCH`, the thread waits
+/// after a wake-up until the running task sleeps or has had its time slice. The thread must not ask for a
+/// short slice, because that shortens the slice of the running task, too.
 pub(crate) fn avoid_preempting_programs() {
     let parameters = libc::sched_param { sched_priority: 0 };
     // SAFETY: the kernel only reads `parameters`, which outlives the call.

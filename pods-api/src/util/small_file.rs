@@ -1,4 +1,5 @@
-//! Limits the size of files that a user names, and that are read whole: kubeconfigs, certificates, keys and tokens.
+//! Limits the size of files that a user names, and that are read whole: kubeconfigs, certificates, keys and
+//! tokens.
 
 use std::io;
 use std::path::Path;

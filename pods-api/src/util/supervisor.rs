@@ -1,11 +1,12 @@
 //! Ends the process if a long-lived task ends, or if anything panics.
 //!
-//! A server that has lost one task can keep answering with outdated data for ever. Its restart is cheaper: the standby takes the
-//! agents, and the kubelet or systemd pause before each start. So there are two rules:
+//! A server that has lost one task can keep answering with outdated data for ever. Its restart is cheaper:
+//! the standby takes the agents, and the kubelet or systemd pause before each start. So there are two rules:
 //!
-//! - Each thread is started by [`spawn_thread`], and each endless future is wrapped in [`supervised`]. Their end is a failure.
-//! - The panic hook calls [`report_panic`], so no `JoinError` can hide a panic. Only a future in [`isolated`] may panic, because its
-//!   owner recovers: a client loses its connection, or a source connects again.
+//! - Each thread is started by [`spawn_thread`], and each endless future is wrapped in [`supervised`]. Their
+//!   end is a failure.
+//! - The panic hook calls [`report_panic`], so no `JoinError` can hide a panic. Only a future in [`isolated`]
+//!   may panic, because its owner recovers: a client loses its connection, or a source connects again.
 //!
 //! The control thread waits for [`failure`]. The state is global, because the panic hook is.
 
@@ -46,7 +47,8 @@ enum State {
     Stopping,
 }
 
-/// Starts a thread that runs until the process stops. Call this only during the start: a node can run out of PIDs at any time.
+/// Starts a thread that runs until the process stops. Call this only during the start: a node can run out of
+/// PIDs at any time.
 pub(crate) fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     let task = name.to_owned();
     #[allow(clippy::disallowed_methods, reason = "this is where threads start")]

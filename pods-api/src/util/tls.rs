@@ -1,10 +1,12 @@
-//! The cryptography of all TLS connections: the `ring` provider of rustls, and the key exchange X25519MLKEM768.
+//! The cryptography of all TLS connections: the `ring` provider of rustls, and the key exchange
+//! X25519MLKEM768.
 //!
-//! Go clients and the API server prefer that group, and send their key share for it. Without it, rustls asks for P-384,
-//! which costs both sides a round trip and more CPU time.
+//! Go clients and the API server prefer that group, and send their key share for it. Without it, rustls asks
+//! for P-384, which costs both sides a round trip and more CPU time.
 //!
-//! The provider aws-lc-rs has the group, too. But if a program enables both providers of rustls, each `builder()` in it
-//! panics, and aws-lc-rs adds minutes to a build. The crate `ml-kem` is portable Rust, so it runs on every CPU.
+//! The provider aws-lc-rs has the group, too. But if a program enables both providers of rustls, each
+//! `builder()` in it panics, and aws-lc-rs adds minutes to a build. The crate `ml-kem` is portable Rust, so
+//! it runs on every CPU.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +25,8 @@ use tokio_rustls::server::TlsStream;
 const X25519_BYTES: usize = 32;
 const INVALID_SHARE: Error = Error::PeerMisbehaved(PeerMisbehaved::InvalidKeyShare);
 
-/// The group of draft-ietf-tls-ecdhe-mlkem. In both key shares and in the secret, the part of ML-KEM comes first.
+/// The group of draft-ietf-tls-ecdhe-mlkem. In both key shares and in the secret, the part of ML-KEM comes
+/// first.
 #[derive(Debug)]
 struct X25519MlKem768;
 
@@ -42,8 +45,8 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 /// Accepts TLS connections with the cheapest key exchange that is safe.
 ///
-/// For a client without the hybrid group, rustls prefers P-384, although such a client sends its key share for X25519.
-/// So only a client that offers nothing else gets the configuration with P-384.
+/// For a client without the hybrid group, rustls prefers P-384, although such a client sends its key share
+/// for X25519. So only a client that offers nothing else gets the configuration with P-384.
 pub(crate) struct Acceptor {
     usual: Arc<ServerConfig>,
     with_p384: Arc<ServerConfig>,

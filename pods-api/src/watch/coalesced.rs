@@ -1,7 +1,7 @@
 //! The newest state of each pod that changed while a slow watch could not send its events.
 //!
-//! However long the client does not read, this contains only pods that the client knows or that are on this node.
-//! Only the worker that owns the watch accesses it.
+//! However long the client does not read, this contains only pods that the client knows or that are on this
+//! node. Only the worker that owns the watch accesses it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -56,8 +56,8 @@ impl CoalescedPods {
 
     /// Removes the pod that changed first.
     ///
-    /// If a pod is replaced by a new one with the same name, the client receives DELETED before ADDED, because the old
-    /// pod changes before the new one exists.
+    /// If a pod is replaced by a new one with the same name, the client receives DELETED before ADDED,
+    /// because the old pod changes before the new one exists.
     pub(super) fn pop(&mut self) -> Option<CoalescedPod> {
         let (_, pod) = self.pods.pop_first()?;
         self.numbers.remove(pod.latest.record().uid());
@@ -70,7 +70,8 @@ impl CoalescedPods {
 }
 
 impl CoalescedPod {
-    /// Returns the message that updates the client to the newest state of the pod. `None` if the client knows it.
+    /// Returns the message that updates the client to the newest state of the pod. `None` if the client knows
+    /// it.
     ///
     /// The message has no revision, because the client may not have received earlier changes of other pods.
     pub(super) fn message(&self, view: &View) -> Option<EventMessage> {

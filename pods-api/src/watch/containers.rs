@@ -1,7 +1,7 @@
 //! Connects the thread `containers` with the watches of containers.
 //!
-//! The thread works only while there is a watch. It changes the table and appends to the log under one lock, with which a
-//! new watch copies the table. After that, the watch reads only the log, without a lock.
+//! The thread works only while there is a watch. It changes the table and appends to the log under one lock,
+//! with which a new watch copies the table. After that, the watch reads only the log, without a lock.
 
 mod watcher;
 
@@ -29,15 +29,16 @@ pub(crate) type ContainerChange = (ContainerId, Option<SharedEvent>);
 /// The containers, their log, and what the thread has to look at.
 #[derive(Debug)]
 pub(crate) struct ContainerHub {
-    /// The thread writes it, and workers read it when a watch starts. `None` until the thread has read all containers.
+    /// The thread writes it, and workers read it when a watch starts. `None` until the thread has read all
+    /// containers.
     table: Mutex<Option<BTreeMap<ContainerId, SharedEvent>>>,
     log: Log<SharedEvent>,
     /// The store adds pods, and the thread takes them.
     changed_pods: Mutex<BTreeSet<PodUid>>,
     /// The open watches. Workers change them, and the thread reads them.
     watches: Mutex<BTreeSet<WatcherId>>,
-    /// Whether the thread follows changes. It sets this before it loads the pods, and the store reads it after it has
-    /// published them. Both use `SeqCst`, so that one of them sees the other.
+    /// Whether the thread follows changes. It sets this before it loads the pods, and the store reads it
+    /// after it has published them. Both use `SeqCst`, so that one of them sees the other.
     is_followed: AtomicBool,
     /// Whether the server shuts down. Waking the workers orders the accesses.
     is_closed: AtomicBool,
@@ -60,7 +61,8 @@ impl ContainerHub {
         }
     }
 
-    /// Returns the pods that have changed since the last call. If nobody watches, drops all containers and returns `None`.
+    /// Returns the pods that have changed since the last call. If nobody watches, drops all containers and
+    /// returns `None`.
     pub(crate) fn take_work(&self) -> Option<BTreeSet<PodUid>> {
         // A watch adds itself before it takes this lock. So the table of a watch that has started stays.
         let mut table = lock(&self.table);
@@ -124,7 +126,8 @@ impl ContainerHub {
         self.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Returns all containers, and a reader of exactly the later changes. `None` until the thread has published.
+    /// Returns all containers, and a reader of exactly the later changes. `None` until the thread has
+    /// published.
     fn start(&self) -> Option<(Vec<SharedEvent>, LogReader<SharedEvent>)> {
         let table = lock(&self.table);
         let containers = table.as_ref()?.values().cloned().collect();

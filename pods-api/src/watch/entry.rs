@@ -1,6 +1,7 @@
 //! An entry of a view's log, and the event that it is for a client with a selector.
 //!
-//! A pod that starts to match the selector is ADDED for this client, and one that no longer matches is DELETED.
+//! A pod that starts to match the selector is ADDED for this client, and one that no longer matches is
+//! DELETED.
 
 use std::sync::Arc;
 
@@ -12,15 +13,16 @@ use crate::pod::{ByteMeter, ChangeKind, Charge, PodChange, Record, Selector};
 #[derive(Debug)]
 pub(super) struct LogEntry {
     pub(super) change: Arc<PodChange>,
-    /// The message for clients whose selector does not make the change another event. `None` if no field of the view
-    /// has changed, but the labels have, so that a selector can start or stop to match the pod.
+    /// The message for clients whose selector does not make the change another event. `None` if no field of
+    /// the view has changed, but the labels have, so that a selector can start or stop to match the pod.
     message: Option<EventMessage>,
     _charge: Option<Charge>,
 }
 
 impl LogEntry {
-    /// Creates the entry for a change. `message` is the result of [`View::event`]. Returns `None` if no client gets an
-    /// event: the change affects neither a field of the view nor a label, which a selector could use.
+    /// Creates the entry for a change. `message` is the result of [`View::event`]. Returns `None` if no
+    /// client gets an event: the change affects neither a field of the view nor a label, which a selector
+    /// could use.
     pub(super) fn new(
         message: Option<EventMessage>,
         change: &Arc<PodChange>,
@@ -38,8 +40,8 @@ impl LogEntry {
         Some(Self { change: change.clone(), message, _charge: charge })
     }
 
-    /// Returns the kind of event that the change is for a client with this selector. `None` if the client gets no
-    /// event.
+    /// Returns the kind of event that the change is for a client with this selector. `None` if the client
+    /// gets no event.
     pub(super) fn kind_for(&self, selector: Option<&Selector>) -> Option<ChangeKind> {
         let is_visible =
             |state: Option<&Arc<Record>>| state.is_some_and(|record| is_selected(selector, record));

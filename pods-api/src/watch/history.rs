@@ -1,18 +1,19 @@
 //! The newest changes of all pods, so that a client whose watch ended can continue where it stopped.
 //!
-//! The history is a [`Log`] with one reader at the oldest change that it keeps. Moving this reader forward evicts
-//! changes, so the cost of recording a change does not depend on the size of the history. A watch that continues has a
-//! reader of its own and never waits. It keeps an evicted change in memory until it has sent the change.
+//! The history is a [`Log`] with one reader at the oldest change that it keeps. Moving this reader forward
+//! evicts changes, so the cost of recording a change does not depend on the size of the history. A watch that
+//! continues has a reader of its own and never waits. It keeps an evicted change in memory until it has sent
+//! the change.
 //!
-//! The history exists whether or not there are watches. Its memory is not part of `--max-pinned-bytes`. Like every log,
-//! it also keeps up to a segment of entries that all readers have passed.
+//! The history exists whether or not there are watches. Its memory is not part of `--max-pinned-bytes`. Like
+//! every log, it also keeps up to a segment of entries that all readers have passed.
 //!
-//! A ring buffer behind a lock would make the store wait while watches copy from it. The logs of the views cannot serve
-//! as the history either: they exist only while a watch has that view, so they are empty just when all clients
-//! reconnect.
+//! A ring buffer behind a lock would make the store wait while watches copy from it. The logs of the views
+//! cannot serve as the history either: they exist only while a watch has that view, so they are empty just
+//! when all clients reconnect.
 //!
-//! An expired revision fails the call, with the code that etcd uses for a compacted one. If the server sent all pods
-//! instead, the client would not know that it must forget the others.
+//! An expired revision fails the call, with the code that etcd uses for a compacted one. If the server sent
+//! all pods instead, the client would not know that it must forget the others.
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ use crate::pod::{PodChange, Revision};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HistoryLimits {
     pub(super) changes: usize,
-    /// Counts the old state of each changed pod. The new states are in the current snapshot or belong to later changes.
+    /// Counts the old state of each changed pod. The new states are in the current snapshot or belong to
+    /// later changes.
     pub(super) bytes: usize,
 }
 
@@ -93,8 +95,8 @@ fn old_bytes(change: &PodChange) -> usize {
 }
 
 impl HistoryStart {
-    /// Returns the changes after `revision`. `None` if the history does not have all of them, or if no snapshot has had
-    /// that revision. `current` is the revision of the current snapshot.
+    /// Returns the changes after `revision`. `None` if the history does not have all of them, or if no
+    /// snapshot has had that revision. `current` is the revision of the current snapshot.
     pub(super) fn changes_after(&self, revision: Revision, current: Revision) -> Option<MissedChanges> {
         let oldest = self.after.unwrap_or(current);
         let newest = self.newest_revision().unwrap_or(oldest);

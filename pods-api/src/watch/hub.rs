@@ -1,7 +1,7 @@
 //! Connects the store with the watches: opens watches, and holds what they share with the [`Publisher`].
 //!
-//! **No event is lost or repeated.** A change is first in the snapshot and the history, and then in the logs. A new
-//! watch looks at them in the opposite order:
+//! **No event is lost or repeated.** A change is first in the snapshot and the history, and then in the logs.
+//! A new watch looks at them in the opposite order:
 //!
 //! | The store and its publisher | [`Hub::subscribe`] |
 //! |---|---|
@@ -9,12 +9,12 @@
 //! | 2. Lock the registry, and get the logs | 2. Create a reader of the log |
 //! | 3. Append the event to the logs | 3. Load the snapshot, or read the history to its end |
 //!
-//! The reader misses an event if the publisher got the logs before the watch was added, or appended the event before the
-//! reader was created. In both cases, the snapshot and the history already have the change. If a change is both there
-//! and in the log, the watch skips the event in the log.
+//! The reader misses an event if the publisher got the logs before the watch was added, or appended the event
+//! before the reader was created. In both cases, the snapshot and the history already have the change. If a
+//! change is both there and in the log, the watch skips the event in the log.
 //!
-//! Sequentially consistent fences could replace the lock, but they are harder to understand, and faster only when a
-//! watch is opened.
+//! Sequentially consistent fences could replace the lock, but they are harder to understand, and faster only
+//! when a watch is opened.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -71,10 +71,11 @@ pub(super) struct HubState {
 }
 
 impl Hub {
-    /// Creates the hub. The store publishes to `snapshot`, and `meter` counts the memory of pods and messages.
+    /// Creates the hub. The store publishes to `snapshot`, and `meter` counts the memory of pods and
+    /// messages.
     ///
-    /// Slow watches keep old pods and messages in memory. When these need more than `max_pinned_bytes`, the hub ends
-    /// the slowest watches.
+    /// Slow watches keep old pods and messages in memory. When these need more than `max_pinned_bytes`, the
+    /// hub ends the slowest watches.
     #[must_use]
     pub fn new(
         snapshot: Arc<ArcCell<Snapshot>>,
@@ -105,8 +106,8 @@ impl Hub {
         (Self { state: state.clone() }, Publisher { state, history })
     }
 
-    /// Opens a watch. It starts with the current snapshot, or with the changes after [`WatchOptions::after`], and
-    /// receives all later events.
+    /// Opens a watch. It starts with the current snapshot, or with the changes after [`WatchOptions::after`],
+    /// and receives all later events.
     ///
     /// # Errors
     /// A limit is reached, the history does not have all those changes, or the server shuts down.
@@ -121,8 +122,9 @@ impl Hub {
         if registry.is_closed {
             return Err(SubscribeError::Closed);
         }
-        // Each additional view makes the store encode every event once more, so new masks count against the caller's
-        // share. Views of whole pods do not: there are few, and no caller should be able to block them for others.
+        // Each additional view makes the store encode every event once more, so new masks count against the
+        // caller's share. Views of whole pods do not: there are few, and no caller should be able to block
+        // them for others.
         let is_new_mask = !view.mask().is_all() && !registry.contains(&view);
         let taken_mask = if is_new_mask { Some(options.share.take(Resource::Masks)?) } else { None };
         let registration = Arc::new(Registration::new(registry.next_id(), view, options, taken_watch));
@@ -168,8 +170,8 @@ impl Hub {
         &self.state.containers
     }
 
-    /// Wakes `waker` after each publication until [`Hub::remove_waker`]. Each watch registers the waker of its worker,
-    /// but the hub wakes each worker only once.
+    /// Wakes `waker` after each publication until [`Hub::remove_waker`]. Each watch registers the waker of
+    /// its worker, but the hub wakes each worker only once.
     pub fn add_waker(&self, waker: &Waker) -> WakerId {
         self.state.wakers.add(waker)
     }

@@ -1,19 +1,21 @@
-//! An append-only log with one writer and any number of readers. Readers never wait, and never slow down the writer.
+//! An append-only log with one writer and any number of readers. Readers never wait, and never slow down the
+//! writer.
 //!
-//! The log is a chain of segments, each with a fixed number of slots. Each slot, and each link to the next segment, is
-//! set once, so reading an entry takes one acquire load. The log itself owns only the newest segment. Readers own the
-//! segment that they are in and, through its links, all later ones. So a segment is dropped when the slowest reader
-//! leaves it.
+//! The log is a chain of segments, each with a fixed number of slots. Each slot, and each link to the next
+//! segment, is set once, so reading an entry takes one acquire load. The log itself owns only the newest
+//! segment. Readers own the segment that they are in and, through its links, all later ones. So a segment is
+//! dropped when the slowest reader leaves it.
 //!
-//! The slots are `OnceLock`s, so this is safe code. Compared with unsafe cells, appending sets one more flag, and
-//! reading costs nothing more.
+//! The slots are `OnceLock`s, so this is safe code. Compared with unsafe cells, appending sets one more flag,
+//! and reading costs nothing more.
 
 use std::sync::Arc;
 
 use super::sync::{AtomicU64, LogSlot, Ordering};
 use crate::pod::ArcCell;
 
-/// Number of entries in a segment. Small, because the newest segment stays in memory after all readers have read it.
+/// Number of entries in a segment. Small, because the newest segment stays in memory after all readers have
+/// read it.
 #[cfg(not(feature = "loom"))]
 const SEGMENT_ENTRIES: usize = 32;
 #[cfg(feature = "loom")]
@@ -23,8 +25,8 @@ const SEGMENT_ENTRIES: usize = 2;
 #[derive(Debug)]
 pub(super) struct Log<T> {
     newest: ArcCell<LogSegment<T>>,
-    /// The number of entries so far. The writer increases it after it has set the entry's slot. Readers use it only to
-    /// see how far behind they are.
+    /// The number of entries so far. The writer increases it after it has set the entry's slot. Readers use
+    /// it only to see how far behind they are.
     appended: AtomicU64,
 }
 
@@ -69,7 +71,8 @@ impl<T> Log<T> {
         self.appended.load(Ordering::Acquire)
     }
 
-    /// Creates a reader that returns all entries from now on. Before them, it can return up to a segment of older ones.
+    /// Creates a reader that returns all entries from now on. Before them, it can return up to a segment of
+    /// older ones.
     pub(super) fn reader(&self) -> LogReader<T> {
         let segment = self.newest.load_full();
         LogReader { position: segment.base, segment }
@@ -82,8 +85,8 @@ impl<T> LogSegment<T> {
     }
 }
 
-/// Drops the following segments in a loop. A reader that is far behind owns a long chain, and dropping it recursively
-/// could overflow the stack.
+/// Drops the following segments in a loop. A reader that is far behind owns a long chain, and dropping it
+/// recursively could overflow the stack.
 impl<T> Drop for LogSegment<T> {
     fn drop(&mut self) {
         let mut next = self.next.take();
@@ -119,8 +122,8 @@ impl<T> LogReader<T> {
         self.position = position;
     }
 
-    /// Moves past the entries for which `is_past` returns true, which must come before all other entries. Looks at one
-    /// entry of each segment, and at all entries of the last one.
+    /// Moves past the entries for which `is_past` returns true, which must come before all other entries.
+    /// Looks at one entry of each segment, and at all entries of the last one.
     pub(super) fn skip_while(&mut self, mut is_past: impl FnMut(&T) -> bool) {
         let mut segment = &self.segment;
         while let Some(next) = segment.next.get()

@@ -13,7 +13,8 @@ use crate::wire::varint::{
 /// The number of the field `revision`. The kubelet's message may get further fields, but hardly a thousand.
 const REVISION_FIELD: u32 = 1000;
 
-/// Enough for everything before the pod: the gRPC prefix, the type, the revision, and the pod's tag and length.
+/// Enough for everything before the pod: the gRPC prefix, the type, the revision, and the pod's tag and
+/// length.
 const MAX_HEAD_BYTES: usize = 32;
 
 /// An event as a complete gRPC message. Clones share the bytes.
@@ -30,8 +31,8 @@ impl EventMessage {
         Self::Parts([head, body])
     }
 
-    /// Copies the message into a frame, for watches on many connections. The copy costs less than the frame saves on
-    /// one connection.
+    /// Copies the message into a frame, for watches on many connections. The copy costs less than the frame
+    /// saves on one connection.
     pub(super) fn into_frame(self) -> Self {
         match &self {
             Self::Parts(parts) => SharedFrame::new(parts).map_or(self, Self::Frame),
@@ -59,7 +60,8 @@ impl EventMessage {
         }
     }
 
-    /// The memory that this message uses in addition to the pod's `record`. Ignores the head, which has a few bytes.
+    /// The memory that this message uses in addition to the pod's `record`. Ignores the head, which has a few
+    /// bytes.
     pub(super) fn own_bytes(&self, record: &Record) -> usize {
         let pod = record.pod_bytes().as_ptr_range();
         match self {
@@ -113,7 +115,8 @@ fn pod_field(contract: Contract) -> u32 {
     }
 }
 
-/// Writes the gRPC prefix and the fields before the pod. `pod_len` is the length of the pod's field, with its tag.
+/// Writes the gRPC prefix and the fields before the pod. `pod_len` is the length of the pod's field, with its
+/// tag.
 fn put_head(
     out: &mut BytesMut,
     contract: Contract,

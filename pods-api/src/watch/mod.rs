@@ -1,12 +1,13 @@
 //! The watch engine delivers each change of a pod to all watches.
 //!
-//! Watches with the same [`View`], that is, of the same service and with the same field mask, share one log. The
-//! [`Publisher`] runs on the store's thread, and appends each event once to every log. A [`Watcher`] belongs to the
-//! worker that owns the client's connection. It reads the log at the client's pace, and returns messages that all
-//! watches of the view share. So the cost of publishing does not depend on the number of watches, and no watch can
-//! delay the store or another watch.
+//! Watches with the same [`View`], that is, of the same service and with the same field mask, share one log.
+//! The [`Publisher`] runs on the store's thread, and appends each event once to every log. A [`Watcher`]
+//! belongs to the worker that owns the client's connection. It reads the log at the client's pace, and
+//! returns messages that all watches of the view share. So the cost of publishing does not depend on the
+//! number of watches, and no watch can delay the store or another watch.
 //!
-//! The newest changes are also kept in a `history`, so that a client whose watch ended can continue where it stopped.
+//! The newest changes are also kept in a `history`, so that a client whose watch ended can continue where it
+//! stopped.
 //!
 //! The engine does no I/O.
 

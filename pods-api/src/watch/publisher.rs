@@ -1,4 +1,5 @@
-//! Publishes changes to the history and to the logs of all views, and limits the memory that slow watches keep.
+//! Publishes changes to the history and to the logs of all views, and limits the memory that slow watches
+//! keep.
 
 use std::collections::HashMap;
 use std::mem;
@@ -92,8 +93,8 @@ impl Publisher {
         }
         let Some((caller, lag)) = callers.into_iter().max_by_key(|(_, lag)| lag.weight) else { return };
 
-        // End all watches that are about as slow as the slowest. They keep the same events in memory, so ending only
-        // one would free nothing.
+        // End all watches that are about as slow as the slowest. They keep the same events in memory, so
+        // ending only one would free nothing.
         let limit = lag.slowest - lag.slowest / 8;
         for (watch, behind) in slow() {
             if watch.caller_id() == caller && behind >= limit {

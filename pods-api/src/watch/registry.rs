@@ -1,6 +1,7 @@
 //! The registry of open watches and their logs.
 //!
-//! Each open watch has a [`Registration`]. The watch's worker updates the counters in it, which other threads read.
+//! Each open watch has a [`Registration`]. The watch's worker updates the counters in it, which other threads
+//! read.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -50,8 +51,8 @@ pub(super) struct Registration {
 
 /// The state that the worker publishes about its watch, and the hub's request to end the watch.
 ///
-/// All accesses are relaxed, because the values are independent of each other. The hub wakes the workers after a
-/// request, so they read it then.
+/// All accesses are relaxed, because the values are independent of each other. The hub wakes the workers
+/// after a request, so they read it then.
 #[derive(Debug, Default)]
 pub(super) struct WatchCounters {
     pub(super) sent: AtomicU64,
@@ -106,8 +107,8 @@ impl Registration {
         self.counters.oldest.store(oldest, Ordering::Relaxed);
     }
 
-    /// Returns how many revisions the oldest state that the watch keeps in memory is behind the newest one. `None` if
-    /// the watch keeps no state in memory.
+    /// Returns how many revisions the oldest state that the watch keeps in memory is behind the newest one.
+    /// `None` if the watch keeps no state in memory.
     pub(super) fn revisions_behind(&self, newest: u64) -> Option<u64> {
         let oldest = self.counters.oldest.load(Ordering::Relaxed);
         (oldest != PINS_NOTHING).then(|| newest.saturating_sub(oldest))
@@ -140,12 +141,13 @@ pub(super) struct ViewLog {
     pub(super) view: View,
     pub(super) log: Log<LogEntry>,
     pub(super) start_cache: CurrentStartCache,
-    /// What the view's mask takes from the share of the caller that used it first. `None` for a view of whole pods.
+    /// What the view's mask takes from the share of the caller that used it first. `None` for a view of whole
+    /// pods.
     _taken: Option<Taken>,
 }
 
-/// All open watches and their logs, and the start of the history. The hub guards it with a mutex, which nobody holds
-/// while encoding messages.
+/// All open watches and their logs, and the start of the history. The hub guards it with a mutex, which
+/// nobody holds while encoding messages.
 #[derive(Debug)]
 pub(super) struct Registry {
     /// Whether new watches are rejected.
@@ -202,8 +204,8 @@ impl Registry {
         WatcherId(self.last_id)
     }
 
-    /// Adds a watch and returns the log of its view. Creates the log for the first watch of a view. `taken` is what the
-    /// view's mask then takes from the caller's share.
+    /// Adds a watch and returns the log of its view. Creates the log for the first watch of a view. `taken`
+    /// is what the view's mask then takes from the caller's share.
     pub(super) fn insert(&mut self, registration: Arc<Registration>, taken: Option<Taken>) -> Arc<ViewLog> {
         let view = &registration.view;
         if !self.logs.contains_key(view) {

@@ -38,8 +38,8 @@ impl WatchStart {
         Self { content, cache }
     }
 
-    /// Returns the next messages and their number, or `None` after the last one. Joins messages only while they fit
-    /// into `max_bytes`.
+    /// Returns the next messages and their number, or `None` after the last one. Joins messages only while
+    /// they fit into `max_bytes`.
     pub(super) fn next(
         &mut self,
         log: &ViewLog,

@@ -1,8 +1,8 @@
 //! Messages that the watches of a view share while they start.
 //!
-//! After a restart, a thousand clients may ask for the same fields of the same pods, or miss the same changes. Each pod
-//! and each change is then encoded once, not a thousand times. The messages are dropped when no watch of the view is
-//! starting any more. Until then they count as memory that slow watches keep.
+//! After a restart, a thousand clients may ask for the same fields of the same pods, or miss the same
+//! changes. Each pod and each change is then encoded once, not a thousand times. The messages are dropped
+//! when no watch of the view is starting any more. Until then they count as memory that slow watches keep.
 
 use std::sync::{Arc, Weak};
 
@@ -12,8 +12,8 @@ use super::sync::Mutex;
 use super::view::View;
 use crate::pod::{ArcCell, ByteMeter, Charge, PodChange, PodUid, Record, Revision};
 
-/// The limit of messages in each map. It is reached only if many pods change while a client does not read its initial
-/// sync.
+/// The limit of messages in each map. It is reached only if many pods change while a client does not read its
+/// initial sync.
 const MAX_MESSAGES: usize = 16 * 1024;
 
 /// The messages of one view.
@@ -38,7 +38,8 @@ struct CachedMessage {
 #[derive(Debug)]
 pub(super) struct CurrentStartCache(Mutex<Weak<StartCache>>);
 
-/// A map to which all watches add. Readers do not wait. If two watches miss the same value at once, both encode it.
+/// A map to which all watches add. Readers do not wait. If two watches miss the same value at once, both
+/// encode it.
 #[derive(Debug)]
 struct SharedMap<K: Eq + std::hash::Hash, V>(ArcCell<imbl::HashMap<K, V>>);
 

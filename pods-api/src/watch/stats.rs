@@ -13,8 +13,8 @@ pub struct HubStats {
 }
 
 impl HubStats {
-    /// Watches that ended because they were too slow. Like the kubelet, `kubelet_pod_watch_events_dropped_total` counts
-    /// each of them once.
+    /// Watches that ended because they were too slow. Like the kubelet,
+    /// `kubelet_pod_watch_events_dropped_total` counts each of them once.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)

@@ -1,4 +1,5 @@
-//! Synchronization primitives. The feature `loom` replaces them with those of loom, which explores all interleavings.
+//! Synchronization primitives. The feature `loom` replaces them with those of loom, which explores all
+//! interleavings.
 
 #[cfg(feature = "loom")]
 pub(super) use loom::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -27,7 +28,8 @@ impl<T> LogSlot<T> {
         }
     }
 
-    /// Returns the value if it is set. Takes one acquire load, which pairs with the release store in [`LogSlot::set`].
+    /// Returns the value if it is set. Takes one acquire load, which pairs with the release store in
+    /// [`LogSlot::set`].
     pub(super) fn get(&self) -> Option<&T> {
         #[cfg(feature = "loom")]
         if !self.is_set.load(Ordering::Acquire) {

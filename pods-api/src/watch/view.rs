@@ -1,8 +1,8 @@
 //! The view of a watch, and the messages that clients with this view receive.
 //!
-//! A [`View`] consists of the service that the client called, its field mask, and whether events have revisions.
-//! Watches with equal views share a log and all its messages. Messages with whole pods are slices of the pod's record.
-//! Messages with selected fields are encoded once for each change.
+//! A [`View`] consists of the service that the client called, its field mask, and whether events have
+//! revisions. Watches with equal views share a log and all its messages. Messages with whole pods are slices
+//! of the pod's record. Messages with selected fields are encoded once for each change.
 
 use bytes::Bytes;
 use pods_api_proto::v1alpha1::EventType;
@@ -18,11 +18,11 @@ static INITIAL_SYNC_COMPLETE: [u8; 7] = [0, 0, 0, 0, 2, 0x08, EventType::Initial
 /// The gRPC service that the client called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Contract {
-    /// `v1alpha1.Pods`. Events have a type, INITIAL_SYNC_COMPLETE follows the initial sync, and DELETED contains only
-    /// the pod's identity.
+    /// `v1alpha1.Pods`. Events have a type, INITIAL_SYNC_COMPLETE follows the initial sync, and DELETED
+    /// contains only the pod's identity.
     V1alpha1,
-    /// `Pods`, as documented on kubernetes.io. Events contain only the newest state of a pod. The last event of a
-    /// deleted pod has a `metadata.deletionTimestamp` and the annotation `pods-api/deleted`.
+    /// `Pods`, as documented on kubernetes.io. Events contain only the newest state of a pod. The last event
+    /// of a deleted pod has a `metadata.deletionTimestamp` and the annotation `pods-api/deleted`.
     Documented,
 }
 
@@ -35,8 +35,8 @@ pub struct View {
 }
 
 impl View {
-    /// Creates a view with the fields in `mask`. Adds the fields that every client needs: the pod's identity and, in
-    /// [`Contract::Documented`], the mark of a deletion.
+    /// Creates a view with the fields in `mask`. Adds the fields that every client needs: the pod's identity
+    /// and, in [`Contract::Documented`], the mark of a deletion.
     #[must_use]
     pub fn new(contract: Contract, mask: &Mask) -> Self {
         let mask = match contract {
@@ -82,16 +82,16 @@ impl View {
         self.has_revisions
     }
 
-    /// Returns the message for a change, for clients whose selector does not make it another event. `None` if no field
-    /// of this view has changed.
+    /// Returns the message for a change, for clients whose selector does not make it another event. `None` if
+    /// no field of this view has changed.
     pub(super) fn event(&self, change: &PodChange) -> Option<EventMessage> {
         let is_hidden = change.kind() == ChangeKind::Modified
             && change.old_state().is_some_and(|old| self.is_same(old, change.record()));
         (!is_hidden).then(|| self.message(change.kind(), change, Some(change.revision())))
     }
 
-    /// Returns the message for a change that is an event of this `kind` for the client. With `revision`, the client can
-    /// continue after that revision once it has the message.
+    /// Returns the message for a change that is an event of this `kind` for the client. With `revision`, the
+    /// client can continue after that revision once it has the message.
     pub(super) fn message(
         &self,
         kind: ChangeKind,
@@ -134,8 +134,8 @@ impl View {
         pod
     }
 
-    /// Returns the message for a pod that the client must remove. `record` is the pod's last state, and `unix_seconds`
-    /// the time of its deletion.
+    /// Returns the message for a pod that the client must remove. `record` is the pod's last state, and
+    /// `unix_seconds` the time of its deletion.
     fn deleted(&self, record: &Record, unix_seconds: i64, revision: Option<Revision>) -> EventMessage {
         let project = |pod: &[u8]| {
             let mut projection = Vec::new();
@@ -154,8 +154,8 @@ impl View {
         EventMessage::encode(self.contract, EventType::Deleted, &pod, revision)
     }
 
-    /// Returns the message that ends the initial sync. `revision` is that of its snapshot. `None` if the client does
-    /// not expect such a message.
+    /// Returns the message that ends the initial sync. `revision` is that of its snapshot. `None` if the
+    /// client does not expect such a message.
     pub(super) fn initial_sync_complete(&self, revision: Revision) -> Option<EventMessage> {
         match self.contract {
             _ if self.has_revisions => {

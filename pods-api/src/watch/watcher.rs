@@ -1,18 +1,19 @@
 //! Decides which message a watch sends next.
 //!
-//! A watch starts with the pods of one snapshot, or with the changes that its client has missed ([`WatchStart`]). Then
-//! it sends later events in order. [`Watcher::fill`] moves the positions of new log entries into the watch's queue,
-//! also during the start.
+//! A watch starts with the pods of one snapshot, or with the changes that its client has missed
+//! ([`WatchStart`]). Then it sends later events in order. [`Watcher::fill`] moves the positions of new log
+//! entries into the watch's queue, also during the start.
 //!
-//! **If the queue is full** when another event arrives, the watch is slow. It sends the events in its queue, and ends
-//! with [`EndReason::Lagged`]. There are two exceptions:
+//! **If the queue is full** when another event arrives, the watch is slow. It sends the events in its queue,
+//! and ends with [`EndReason::Lagged`]. There are two exceptions:
 //!
-//! - If the client asked for coalescing, or the watch has not finished its start, the watch continues with the newest
-//!   state of each changed pod. After it has sent these, it returns to single events.
-//! - A burst of events can be larger than the queue. It does not make the watch slow if the watch had sent all events
-//!   before. The rest of the burst waits in the log, and only events after the burst count.
+//! - If the client asked for coalescing, or the watch has not finished its start, the watch continues with
+//!   the newest state of each changed pod. After it has sent these, it returns to single events.
+//! - A burst of events can be larger than the queue. It does not make the watch slow if the watch had sent
+//!   all events before. The rest of the burst waits in the log, and only events after the burst count.
 //!
-//! The worker of the client's connection owns the watch. Other threads read only the counters in its [`Registration`].
+//! The worker of the client's connection owns the watch. Other threads read only the counters in its
+//! [`Registration`].
 
 use std::sync::Arc;
 
@@ -26,9 +27,9 @@ use super::start::WatchStart;
 use super::sync::Ordering;
 use crate::pod::{Revision, Selector};
 
-/// A client that receives revisions gets a message with only the current revision if, for this many changes, it has
-/// received no event with a revision. Otherwise its last revision would expire while its selector or its mask hides all
-/// changes.
+/// A client that receives revisions gets a message with only the current revision if, for this many changes,
+/// it has received no event with a revision. Otherwise its last revision would expire while its selector or
+/// its mask hides all changes.
 const REVISION_INTERVAL: u64 = 64;
 
 /// What to send next.
@@ -53,10 +54,11 @@ pub struct Watcher {
     phase: WatchPhase,
     events: PendingEvents,
     queue_capacity: usize,
-    /// Reads new entries. `None` once the watch reads no more events, so that it keeps no part of the log in memory.
+    /// Reads new entries. `None` once the watch reads no more events, so that it keeps no part of the log in
+    /// memory.
     tail: Option<LogReader<LogEntry>>,
-    /// A full queue makes the watch slow only if the log has more entries than this. Set while the queue is empty, to
-    /// the end of the current burst plus the capacity of the queue.
+    /// A full queue makes the watch slow only if the log has more entries than this. Set while the queue is
+    /// empty, to the end of the current burst plus the capacity of the queue.
     slow_after: u64,
     /// The client has all changes up to this revision, or will have them after the start.
     revision: Revision,
@@ -102,15 +104,15 @@ impl Watcher {
         self.revision
     }
 
-    /// The number of events that wait after the start. Does not include events that were published after the last
-    /// [`Watcher::fill`].
+    /// The number of events that wait after the start. Does not include events that were published after the
+    /// last [`Watcher::fill`].
     #[must_use]
     pub fn pending(&self) -> usize {
         self.events.len()
     }
 
-    /// Reads new events from the log. The worker calls this after each publication, even if the client does not read.
-    /// If there are no new events, it takes two loads.
+    /// Reads new events from the log. The worker calls this after each publication, even if the client does
+    /// not read. If there are no new events, it takes two loads.
     pub fn fill(&mut self) {
         self.end_if_requested();
         let Some(mut tail) = self.tail.take() else { return };
@@ -135,8 +137,8 @@ impl Watcher {
         self.next_within(0)
     }
 
-    /// Like [`Watcher::next`], but can join the messages of an initial sync, up to `max_bytes`. HTTP/2 counts them as
-    /// one part of the body, which the client must read within its time limit for stalled streams.
+    /// Like [`Watcher::next`], but can join the messages of an initial sync, up to `max_bytes`. HTTP/2 counts
+    /// them as one part of the body, which the client must read within its time limit for stalled streams.
     pub(crate) fn next_within(&mut self, max_bytes: usize) -> Next {
         self.end_if_requested();
         loop {
@@ -210,8 +212,8 @@ impl Watcher {
         self.log.view.has_revisions().then(|| Revision(self.hub.published.load(Ordering::Acquire)))
     }
 
-    /// Returns a message with only the revision `published` if the client has not received a revision for long. The
-    /// client must have received all events up to that revision.
+    /// Returns a message with only the revision `published` if the client has not received a revision for
+    /// long. The client must have received all events up to that revision.
     fn revision_message(&mut self, published: Option<Revision>) -> Option<EventMessage> {
         let published = published?;
         let is_due = published.0 >= self.revision.0 + self.revision_interval;
@@ -333,7 +335,8 @@ impl Watcher {
         }
     }
 
-    /// Ends the watch and frees its memory at once, because a client that does not read can keep the stream open.
+    /// Ends the watch and frees its memory at once, because a client that does not read can keep the stream
+    /// open.
     fn end(&mut self, reason: EndReason) {
         self.phase = WatchPhase::Ended(reason);
         self.tail = None;

@@ -1,8 +1,8 @@
 //! Brings pods that arrive as protobuf into canonical form.
 //!
-//! Protobuf allows many encodings of one message: fields and map entries can be in any order and occur several times, a
-//! submessage can come in parts, and numbers can be packed. In canonical form equal pods have equal bytes, so the rest
-//! of the server can compare, project and edit pods without decoding them:
+//! Protobuf allows many encodings of one message: fields and map entries can be in any order and occur
+//! several times, a submessage can come in parts, and numbers can be packed. In canonical form equal pods
+//! have equal bytes, so the rest of the server can compare, project and edit pods without decoding them:
 //!
 //! - Fields are sorted by number, map entries by key.
 //! - Singular fields and map keys occur once.
@@ -25,7 +25,8 @@ use super::varint::{
     DecodeError, Field, FieldValue, Fields, put_length_field, put_nested, put_varint, put_varint_field,
 };
 
-/// The parts of one message. If a singular submessage occurs several times, the message is their concatenation.
+/// The parts of one message. If a singular submessage occurs several times, the message is their
+/// concatenation.
 type Parts<'a> = SmallVec<[&'a [u8]; 2]>;
 
 /// Brings an encoded Pod into canonical form. Returns the same buffer if the Pod is canonical already.
@@ -60,8 +61,8 @@ fn put_message(
             fields.push(field?);
         }
     }
-    // The sort is stable, so fields with the same number keep their order. It takes linear time if the fields are
-    // already sorted.
+    // The sort is stable, so fields with the same number keep their order. It takes linear time if the fields
+    // are already sorted.
     fields.sort_by_key(|field| field.number);
     for same_number in fields.chunk_by(|a, b| a.number == b.number) {
         match message.by_number(same_number[0].number) {
@@ -109,8 +110,8 @@ fn put_text(out: &mut Vec<u8>, number: u32, text: &[u8]) {
     put_length_field(out, number, repair_text(text).as_bytes());
 }
 
-/// Writes a singular field. If it occurs several times, the last value of a scalar counts; a message consists of all
-/// its parts.
+/// Writes a singular field. If it occurs several times, the last value of a scalar counts; a message consists
+/// of all its parts.
 fn put_singular(
     out: &mut Vec<u8>,
     field: &FieldSchema,
@@ -153,8 +154,8 @@ fn put_repeated(
     Ok(())
 }
 
-/// Writes the entries of a map. Of several equal keys the last one counts. Like the API server, this writes key and
-/// value even if they are empty.
+/// Writes the entries of a map. Of several equal keys the last one counts. Like the API server, this writes
+/// key and value even if they are empty.
 fn put_map(out: &mut Vec<u8>, field: &FieldSchema, occurrences: &[Field<'_>]) -> Result<(), DecodeError> {
     let mut entries: SmallVec<[(Cow<'_, str>, Parts<'_>); 12]> = SmallVec::new();
     for occurrence in occurrences {
@@ -321,7 +322,8 @@ mod tests {
 
     #[test]
     fn numbers_take_as_few_bytes_as_possible() {
-        // hostNetwork is 2 instead of 1, priority is -1 in 32 bits, and a length and a tag have a redundant byte.
+        // hostNetwork is 2 instead of 1, priority is -1 in 32 bits, and a length and a tag have a redundant
+        // byte.
         let bytes = b"\x12\x8e\x00\x58\x02\xc8\x81\x00\xff\xff\xff\xff\x0f\x52\x81\x00n";
         assert_eq!(
             canonical(bytes),
@@ -331,7 +333,8 @@ mod tests {
 
     #[test]
     fn unknown_fields_are_kept_and_sorted() {
-        // These unknown fields are in canonical order: 2000 in a container, 60 in the spec, 4 and 5 in the pod.
+        // These unknown fields are in canonical order: 2000 in a container, 60 in the spec, 4 and 5 in the
+        // pod.
         let container = b"\x0a\x01c\x82\x7d\x03new";
         let mut spec = Vec::new();
         put_length_field(&mut spec, 2, container);

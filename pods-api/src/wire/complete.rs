@@ -1,4 +1,5 @@
-//! Adds the members that the API server always writes to a tree of JSON values. Tests compare `json_write` with this.
+//! Adds the members that the API server always writes to a tree of JSON values. Tests compare `json_write`
+//! with this.
 
 use pods_api_proto::markers::{ALWAYS_WRITTEN, NULLABLE};
 use serde_json::{Map, Value};

@@ -1,10 +1,10 @@
 //! Encodes a JSON object as a Pod.
 //!
-//! The output is canonical: fields in the order of their numbers, map entries in the order of their keys, and no zero
-//! values where they mean the same as a missing field. So equal pods are equal bytes.
+//! The output is canonical: fields in the order of their numbers, map entries in the order of their keys, and
+//! no zero values where they mean the same as a missing field. So equal pods are equal bytes.
 //!
-//! The encoder accepts what the API server accepts. It ignores unknown names, and `null` is a missing field. It does
-//! not convert strings to numbers or numbers to strings.
+//! The encoder accepts what the API server accepts. It ignores unknown names, and `null` is a missing field.
+//! It does not convert strings to numbers or numbers to strings.
 
 use std::collections::BTreeMap;
 
@@ -27,13 +27,14 @@ pub struct FieldError {
     pub path: String,
     /// The line in the source text, from 1; 0 for a value that is not from a text.
     pub line: u32,
-    /// What is wrong: lower case, without a full stop. Shows the type of the value but never the value: that can be a
-    /// secret, and messages appear in the log and on the admin listener.
+    /// What is wrong: lower case, without a full stop. Shows the type of the value but never the value: that
+    /// can be a secret, and messages appear in the log and on the admin listener.
     pub message: String,
 }
 
 impl FieldError {
-    /// An error with an empty path. Each caller up to [`encode_pod`] adds its part with [`FieldError::within`].
+    /// An error with an empty path. Each caller up to [`encode_pod`] adds its part with
+    /// [`FieldError::within`].
     pub(super) fn new(node: &TreeNode, message: String) -> Self {
         Self { path: String::new(), line: node.line, message }
     }
@@ -64,7 +65,8 @@ pub(crate) enum PathSegment<'a> {
 /// Encodes a Pod. Ignores `apiVersion` and `kind`, which are not part of the protobuf message.
 ///
 /// # Errors
-/// A value has the wrong type for its field, or is out of range. Reports the first one in the order of field numbers.
+/// A value has the wrong type for its field, or is out of range. Reports the first one in the order of field
+/// numbers.
 pub fn encode_pod(pod: &TreeNode) -> Result<Bytes, FieldError> {
     let mut out = Vec::with_capacity(4096);
     put_object(&mut out, schema::pod(), pod).map_err(|mut error| {
@@ -76,14 +78,15 @@ pub fn encode_pod(pod: &TreeNode) -> Result<Bytes, FieldError> {
     Ok(out.into())
 }
 
-/// Writes the fields of a message. `node` is a JSON object. If it has several members with the same name, the last one
-/// counts.
+/// Writes the fields of a message. `node` is a JSON object. If it has several members with the same name, the
+/// last one counts.
 fn put_object(out: &mut Vec<u8>, message: &'static MessageSchema, node: &TreeNode) -> Result<(), FieldError> {
     // Report a value that is no object, whatever the fields are.
     members(node)?;
     for field in &message.fields {
         if let Some(inlined) = field.message().filter(|_| field.is_inlined) {
-            // Its fields are members of the same object. Omit an empty message, which looks like a missing one in JSON.
+            // Its fields are members of the same object. Omit an empty message, which looks like a missing
+            // one in JSON.
             put_nested_unless_empty(out, field.number, |out| put_object(out, inlined, node))?;
         } else if let Some(value) = node.get(&field.name) {
             put_field(out, field, value).map_err(|error| error.within(&PathSegment::Field(&field.name)))?;
@@ -120,8 +123,8 @@ fn put_map(out: &mut Vec<u8>, field: &FieldSchema, node: &TreeNode) -> Result<()
     Ok(())
 }
 
-/// Writes one value. `null` is the zero value here: [`put_object`] has skipped fields that are `null`, so this is an
-/// element of a list or the value of a map entry, which cannot be missing.
+/// Writes one value. `null` is the zero value here: [`put_object`] has skipped fields that are `null`, so
+/// this is an element of a list or the value of a map entry, which cannot be missing.
 fn put_value(
     out: &mut Vec<u8>,
     number: u32,

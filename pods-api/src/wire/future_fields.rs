@@ -1,4 +1,5 @@
-//! Finds the fields of a later Kubernetes, and keeps them in a status that was decoded, changed and encoded again.
+//! Finds the fields of a later Kubernetes, and keeps them in a status that was decoded, changed and encoded
+//! again.
 
 use super::number;
 use super::schema::{self, Cardinality, FieldSchema, MessageSchema};
@@ -6,8 +7,8 @@ use super::varint::{Field, put_length_field, text_of, valid_fields, values_of};
 
 /// Calls `found` with the message and the number of each field of an encoded Pod that the schema lacks.
 ///
-/// `old` is the state before, or empty. A change of labels must stay cheap, so this skips a spec or a status that `old`
-/// has, too, and searches the metadata only of a new pod.
+/// `old` is the state before, or empty. A change of labels must stay cheap, so this skips a spec or a status
+/// that `old` has, too, and searches the metadata only of a new pod.
 pub(crate) fn for_each_future_field(pod: &[u8], old: &[u8], found: &mut dyn FnMut(&'static str, u32)) {
     let mut old = valid_fields(old);
     let is_new = |part: &Field<'_>| {

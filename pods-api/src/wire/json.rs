@@ -1,8 +1,8 @@
 //! Converts encoded pods to JSON, as `kubectl get -o json` shows them.
 //!
-//! Fields are in the order of their numbers, which puts names first. Zero values are omitted where they mean the same
-//! as a missing field: the API server encodes them, this server does not, and the JSON must be the same. Fields that
-//! are not in the schema are omitted, too, because they have no name.
+//! Fields are in the order of their numbers, which puts names first. Zero values are omitted where they mean
+//! the same as a missing field: the API server encodes them, this server does not, and the JSON must be the
+//! same. Fields that are not in the schema are omitted, too, because they have no name.
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -13,12 +13,14 @@ use super::time::format_rfc3339;
 use super::varint::{DecodeError, Field, last_field, valid_fields};
 use super::view::read_time;
 
-/// Converts an encoded Pod to a JSON object. `apiVersion` and `kind` are first. The Pod need not be canonical.
+/// Converts an encoded Pod to a JSON object. `apiVersion` and `kind` are first. The Pod need not be
+/// canonical.
 ///
 /// # Errors
 /// The bytes are not an encoded Pod, or contain a time that RFC 3339 cannot express.
 pub fn pod_to_json(pod: &[u8]) -> Result<Value, DecodeError> {
-    // The functions below rely on this: nothing is malformed, each singular field occurs once, and no numbers are packed.
+    // The functions below rely on this: nothing is malformed, each singular field occurs once, and no numbers
+    // are packed.
     let pod = canonical_pod(&Bytes::copy_from_slice(pod))?;
     let mut object = Map::new();
     object.insert("apiVersion".to_owned(), "v1".into());
@@ -78,8 +80,8 @@ fn read_entry(field: &FieldSchema, entry: &[u8]) -> Result<(String, Value), Deco
     Ok((key, value))
 }
 
-/// Converts the value of one field. Returns `None` for a time that is not set. [`canonical_pod`] has checked the wire
-/// type.
+/// Converts the value of one field. Returns `None` for a time that is not set. [`canonical_pod`] has checked
+/// the wire type.
 fn read_value(field: &FieldSchema, wire: &Field<'_>) -> Result<Option<Value>, DecodeError> {
     let number = wire.varint().unwrap_or_default();
     Ok(Some(match field.field_type {

@@ -1,7 +1,7 @@
 //! Parses JSON text into a tree in which every value has its line number.
 //!
-//! serde_json reports lines only for errors. So it checks the syntax of the text and decodes escapes, and this module
-//! then finds the values in the valid text.
+//! serde_json reports lines only for errors. So it checks the syntax of the text and decodes escapes, and
+//! this module then finds the values in the valid text.
 
 use std::collections::HashSet;
 
@@ -17,8 +17,8 @@ pub(crate) const MAX_TEXT_BYTES: usize = 10 << 20;
 /// How many values a text can have. This keeps the largest tree below 100 MB.
 const MAX_VALUES: usize = 1 << 20;
 
-/// Parses a text that consists of one JSON value. Of several equal keys the last one counts. Invalid UTF-8 becomes
-/// U+FFFD, but unpaired surrogates are rejected.
+/// Parses a text that consists of one JSON value. Of several equal keys the last one counts. Invalid UTF-8
+/// becomes U+FFFD, but unpaired surrogates are rejected.
 ///
 /// # Errors
 /// The text is not valid JSON, continues after the value, or exceeds a limit.

@@ -1,7 +1,7 @@
 //! Writes an encoded pod as the JSON text of the Kubernetes API, in one pass and without a tree of values.
 //!
-//! The values are those of [`super::pod_to_json`], and the members that the API server always writes. Each value is
-//! written with a comma after it, and the end of an object or a list replaces the last comma.
+//! The values are those of [`super::pod_to_json`], and the members that the API server always writes. Each
+//! value is written with a comma after it, and the end of an object or a list replaces the last comma.
 
 use std::io::Write as _;
 
@@ -15,9 +15,11 @@ use super::time::format_rfc3339;
 use super::varint::{FieldValue, Fields, last_field, valid_fields, values_of};
 use super::view::read_time;
 
-/// Appends the field `number` of an encoded Pod as a member, such as `"spec":{…}`. The Pod need not be canonical.
+/// Appends the field `number` of an encoded Pod as a member, such as `"spec":{…}`. The Pod need not be
+/// canonical.
 ///
-/// Returns `None` and appends nothing if the field is malformed, or contains a time that RFC 3339 cannot express.
+/// Returns `None` and appends nothing if the field is malformed, or contains a time that RFC 3339 cannot
+/// express.
 pub(crate) fn put_pod_member(out: &mut Vec<u8>, pod: &[u8], number: u32) -> Option<()> {
     let field = schema::pod().by_number(number)?;
     if put_canonical_member(out, pod, field).is_some() {
@@ -57,8 +59,8 @@ pub(crate) fn put_pod_members_after(out: &mut Vec<u8>, pod: &[u8], number: u32) 
     Some(())
 }
 
-/// Writes a value. Escapes the line separators of Unicode as the API server does, because some clients split the events
-/// of a watch at them.
+/// Writes a value. Escapes the line separators of Unicode as the API server does, because some clients split
+/// the events of a watch at them.
 pub(crate) fn json_text(value: &Value) -> String {
     let text = value.to_string();
     if text.is_ascii() { text } else { text.replace('\u{2028}', r"\u2028").replace('\u{2029}', r"\u2029") }
@@ -227,7 +229,8 @@ fn put_escaped(out: &mut Vec<u8>, text: &[u8]) {
 
 fn may_need_escapes(text: &[u8]) -> bool {
     let needs_care = |byte: &u8| (byte.cast_signed() < 0x20) | (*byte == b'"') | (*byte == b'\\');
-    // With a fixed length and no early exit, the compiler checks all bytes at once. The last block overlaps the one before.
+    // With a fixed length and no early exit, the compiler checks all bytes at once. The last block overlaps
+    // the one before.
     let in_block =
         |block: &[u8; 16]| block.iter().fold(0, |found, byte| found | u8::from(needs_care(byte))) != 0;
     match text.last_chunk() {

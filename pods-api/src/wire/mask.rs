@@ -1,8 +1,8 @@
 //! Field masks: the fields of a Pod that a caller requests, or is allowed to see.
 //!
-//! [`super::mask_parse`] resolves the paths of a mask to field numbers, and [`super::selected`] combines them to a
-//! tree. Equal masks have equal trees, however they were written, so callers who request the same fields share the
-//! projected pods. [`super::project`] applies a mask to encoded pods.
+//! [`super::mask_parse`] resolves the paths of a mask to field numbers, and [`super::selected`] combines them
+//! to a tree. Equal masks have equal trees, however they were written, so callers who request the same fields
+//! share the projected pods. [`super::project`] applies a mask to encoded pods.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -34,8 +34,8 @@ pub struct FieldSet {
 }
 
 impl Mask {
-    /// Parses comma-separated JSON paths, such as `metadata.name, status.podIPs`. An empty text and `*` select the
-    /// whole pod.
+    /// Parses comma-separated JSON paths, such as `metadata.name, status.podIPs`. An empty text and `*`
+    /// select the whole pod.
     ///
     /// # Errors
     /// A path does not exist in a Pod, or the text exceeds a limit.
@@ -70,7 +70,8 @@ impl Mask {
         matches!(self, Self::All)
     }
 
-    /// Whether the mask selects the field at this path completely. Returns `false` if a Pod has no such field.
+    /// Whether the mask selects the field at this path completely. Returns `false` if a Pod has no such
+    /// field.
     #[must_use]
     pub fn contains(&self, path: &str) -> bool {
         match (self, mask_parse::parse_path(path)) {
@@ -90,8 +91,8 @@ impl Mask {
         Self::from_fields(fields)
     }
 
-    /// The fields that both masks select. This is what a caller gets who requests one mask and is allowed to see the
-    /// other.
+    /// The fields that both masks select. This is what a caller gets who requests one mask and is allowed to
+    /// see the other.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         match (self, other) {
@@ -102,8 +103,8 @@ impl Mask {
 
     /// The fields that this mask selects and `other` does not.
     ///
-    /// Where this removes a part of a message, it also removes the fields of the message that are not in the schema:
-    /// they could contain what must be hidden.
+    /// Where this removes a part of a message, it also removes the fields of the message that are not in the
+    /// schema: they could contain what must be hidden.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
         let Self::Some(removed) = other else { return Self::from_fields(SelectedFields::new()) };
@@ -112,12 +113,13 @@ impl Mask {
 
     /// Appends the selected fields of an encoded Pod to `out`, which grows by at most the length of the Pod.
     ///
-    /// The elements of a list keep their number and order, even if nothing in them is selected. Other messages in which
-    /// nothing is selected are omitted. Fields that are not in the schema are kept in messages that are selected
-    /// completely.
+    /// The elements of a list keep their number and order, even if nothing in them is selected. Other
+    /// messages in which nothing is selected are omitted. Fields that are not in the schema are kept in
+    /// messages that are selected completely.
     ///
     /// # Errors
-    /// The bytes are not valid protobuf. Only the messages that are selected in part are checked. `out` is unchanged.
+    /// The bytes are not valid protobuf. Only the messages that are selected in part are checked. `out` is
+    /// unchanged.
     pub fn project(&self, pod: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
         match self {
             Self::All => {
@@ -145,8 +147,8 @@ impl Mask {
 }
 
 impl fmt::Display for Mask {
-    /// Writes the canonical text: `*` for the whole pod, otherwise paths in the order of their field numbers, without
-    /// redundant ones.
+    /// Writes the canonical text: `*` for the whole pod, otherwise paths in the order of their field numbers,
+    /// without redundant ones.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::All => "*",

@@ -1,8 +1,8 @@
 //! Parses field masks and resolves their paths against the schema.
 //!
-//! A path consists of JSON field names joined by points. `*` selects every element of a list or every entry of a map,
-//! and can be omitted. A map key is in back quotes, because keys contain points and slashes. `docs/grpc.md`
-//! describes the syntax for clients.
+//! A path consists of JSON field names joined by points. `*` selects every element of a list or every entry
+//! of a map, and can be omitted. A map key is in back quotes, because keys contain points and slashes.
+//! `docs/grpc.md` describes the syntax for clients.
 
 use prost::Message as _;
 use prost_types::FieldMask;
@@ -49,8 +49,8 @@ pub enum MaskError {
 pub(crate) enum PathStep {
     /// To the field with this number.
     Field(u32),
-    /// To the map entry with this key. This is always the last step: the maps of a Pod contain only strings and
-    /// quantities.
+    /// To the map entry with this key. This is always the last step: the maps of a Pod contain only strings
+    /// and quantities.
     Key(Box<str>),
 }
 
@@ -144,7 +144,8 @@ pub(crate) fn parse_path(path: &str) -> Result<Vec<PathStep>, MaskError> {
     Ok(steps)
 }
 
-/// Finds the field with this name. Returns it with the steps that lead to it: two if it is in an inlined message.
+/// Finds the field with this name. Returns it with the steps that lead to it: two if it is in an inlined
+/// message.
 fn find_field(
     message: &'static MessageSchema,
     name: &str,

@@ -5,14 +5,14 @@ pub(crate) fn is_dns_label(text: &str) -> bool {
     text.len() <= 63 && is_lower_case_label(text)
 }
 
-/// Whether the text is an RFC 1123 subdomain, such as the name of a pod or a node. Its labels can have more than 63
-/// characters.
+/// Whether the text is an RFC 1123 subdomain, such as the name of a pod or a node. Its labels can have more
+/// than 63 characters.
 pub(crate) fn is_dns_subdomain(text: &str) -> bool {
     text.len() <= 253 && text.split('.').all(is_lower_case_label)
 }
 
-/// Whether the text is the key of a label or annotation, or the name of a resource. It is a name with an optional
-/// prefix, such as `app` or `example.com/app`.
+/// Whether the text is the key of a label or annotation, or the name of a resource. It is a name with an
+/// optional prefix, such as `app` or `example.com/app`.
 pub(crate) fn is_qualified_name(text: &str) -> bool {
     let (prefix, name) = text.split_once('/').map_or((None, text), |(prefix, name)| (Some(prefix), name));
     prefix.is_none_or(is_dns_subdomain) && !name.is_empty() && is_label_value(name)

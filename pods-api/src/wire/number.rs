@@ -28,7 +28,8 @@ pub(crate) const STATUS_POD_IP: u32 = 6;
 pub(crate) const STATUS_START_TIME: u32 = 7;
 pub(crate) const STATUS_NOMINATED_NODE: u32 = 11;
 pub(crate) const STATUS_POD_IPS: u32 = 12;
-/// `resourceClaimStatuses`, `extendedResourceClaimStatus` and `nodeAllocatableResourceClaimStatuses`. The control plane writes them.
+/// `resourceClaimStatuses`, `extendedResourceClaimStatus` and `nodeAllocatableResourceClaimStatuses`. The
+/// control plane writes them.
 pub(crate) const STATUS_CLAIMS: [u32; 3] = [15, 18, 21];
 /// `containerStatuses`, `initContainerStatuses` and `ephemeralContainerStatuses`.
 pub(crate) const STATUS_CONTAINERS: [u32; 3] = [8, 10, 13];

@@ -1,8 +1,8 @@
 //! Copies the selected fields of an encoded Pod, without decoding it.
 //!
-//! [`Projection`] reads the fields of a message only if a part of the message is selected. It copies a field that is
-//! selected completely together with its selected neighbours, and skips other fields by their length. For a pod of
-//! usual size this takes little more time than the copying.
+//! [`Projection`] reads the fields of a message only if a part of the message is selected. It copies a field
+//! that is selected completely together with its selected neighbours, and skips other fields by their length.
+//! For a pod of usual size this takes little more time than the copying.
 
 use std::ops::Range;
 
@@ -18,16 +18,16 @@ enum FieldAction {
     Copy,
     /// Copy the map entry if it has one of these keys.
     CopyKeys(KeySet),
-    /// Project the message. An element of a list is kept even if it becomes empty, so that the others keep their
-    /// position.
+    /// Project the message. An element of a list is kept even if it becomes empty, so that the others keep
+    /// their position.
     Project {
         projection: Projection,
         keeps_empty: bool,
     },
 }
 
-/// The selected fields of a message in the form that is fast to apply: an action for each field number, up to the
-/// highest that is selected.
+/// The selected fields of a message in the form that is fast to apply: an action for each field number, up to
+/// the highest that is selected.
 #[derive(Debug)]
 pub(super) struct Projection(Box<[FieldAction]>);
 
@@ -111,8 +111,8 @@ impl PendingCopy<'_> {
         }
     }
 
-    /// Copies the range. It cannot grow across a message that is projected next: the bytes of that message are between
-    /// the range and every later field.
+    /// Copies the range. It cannot grow across a message that is projected next: the bytes of that message
+    /// are between the range and every later field.
     #[inline]
     fn flush(&mut self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.message[self.range.clone()]);

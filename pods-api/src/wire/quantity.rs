@@ -1,9 +1,9 @@
-//! Quantities such as `500m`, `1536Mi` and `1e3`: parsing, formatting, rounding and comparison, with the same results
-//! as `resource.Quantity` of Kubernetes.
+//! Quantities such as `500m`, `1536Mi` and `1e3`: parsing, formatting, rounding and comparison, with the same
+//! results as `resource.Quantity` of Kubernetes.
 //!
-//! Kubernetes accepts decimal quantities with any number of digits, so `kube-quantity` and 128-bit integers are not
-//! enough. The arithmetic here works on decimal digits and is exact. It never expands the exponent, so it takes time
-//! linear in the length of the text.
+//! Kubernetes accepts decimal quantities with any number of digits, so `kube-quantity` and 128-bit integers
+//! are not enough. The arithmetic here works on decimal digits and is exact. It never expands the exponent,
+//! so it takes time linear in the length of the text.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -63,8 +63,8 @@ pub enum QuantityError {
 }
 
 impl Quantity {
-    /// Parses a quantity. Like Kubernetes, this ignores white space around it, and accepts a sign or a suffix without
-    /// digits as zero.
+    /// Parses a quantity. Like Kubernetes, this ignores white space around it, and accepts a sign or a suffix
+    /// without digits as zero.
     ///
     /// # Errors
     /// The text is not a quantity.
@@ -107,8 +107,8 @@ impl Quantity {
         Ok(quantity)
     }
 
-    /// Whether Kubernetes keeps the original text of the quantity. It does so if it assumes that the text is canonical.
-    /// It also assumes this of `+1` and `1.500`. `self` has the digits as written.
+    /// Whether Kubernetes keeps the original text of the quantity. It does so if it assumes that the text is
+    /// canonical. It also assumes this of `+1` and `1.500`. `self` has the digits as written.
     fn keeps_text(&self, whole: &str, fraction: &str, power: i64) -> bool {
         // Kubernetes counts a missing integer part as one digit.
         let digit_count = whole.len().max(1) + fraction.len();
@@ -136,8 +136,8 @@ impl Quantity {
         }
     }
 
-    /// Adds two quantities. The sum has the kind of suffix of `self`. If the sum does not fit in 128 bits, returns the
-    /// greater of the two.
+    /// Adds two quantities. The sum has the kind of suffix of `self`. If the sum does not fit in 128 bits,
+    /// returns the greater of the two.
     #[must_use]
     pub fn plus(self, other: &Self) -> Self {
         let exponent = self.exponent.min(other.exponent);
@@ -178,7 +178,8 @@ impl Quantity {
         }
     }
 
-    /// The low three bits of the digits as an integer. Three digits determine them, because 1000 is divisible by 8.
+    /// The low three bits of the digits as an integer. Three digits determine them, because 1000 is divisible
+    /// by 8.
     fn last_three_bits(&self) -> u32 {
         let tail = &self.digits[self.digits.len().saturating_sub(3)..];
         tail.iter().fold(0, |value, digit| value * 10 + u32::from(digit - b'0')) & 7
@@ -237,8 +238,8 @@ impl Quantity {
         (&self.digits[..self.digits.len() - zeros], self.exponent + zeros as i64)
     }
 
-    /// The absolute value, in a form that can be compared: the place of the first digit, and the digits. If the first
-    /// digits have the same place, the digits can be compared like strings.
+    /// The absolute value, in a form that can be compared: the place of the first digit, and the digits. If
+    /// the first digits have the same place, the digits can be compared like strings.
     fn magnitude(&self) -> (i64, &[u8]) {
         let (digits, exponent) = self.normalized();
         let place = if digits.is_empty() { i64::MIN } else { digits.len() as i64 + exponent };

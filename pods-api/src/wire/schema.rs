@@ -1,9 +1,10 @@
 //! The schema of a Pod, built once from the embedded descriptor set.
 //!
-//! The converters look up every field by its number. prost-reflect can do that, too, but it follows links each time;
-//! these tables only need an index.
+//! The converters look up every field by its number. prost-reflect can do that, too, but it follows links
+//! each time; these tables only need an index.
 //!
-//! Descriptors do not contain everything that conversion needs. The rest is in the schema's markers and in `go_types`.
+//! Descriptors do not contain everything that conversion needs. The rest is in the schema's markers and in
+//! `go_types`.
 
 mod descriptors;
 mod go_types;
@@ -69,10 +70,11 @@ pub(crate) struct MessageSchema {
     by_number: Box<[u8]>,
 }
 
-/// A field that JSON has even if the encoded message lacks it, because it is empty or an access rule hides it.
+/// A field that JSON has even if the encoded message lacks it, because it is empty or an access rule hides
+/// it.
 ///
-/// Clients that are generated from OpenAPI, as those for Python and Java, reject a pod without a required member. And
-/// programs read `resources.limits` without a check for `resources`.
+/// Clients that are generated from OpenAPI, as those for Python and Java, reject a pod without a required
+/// member. And programs read `resources.limits` without a check for `resources`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequiredField {
     pub(crate) number: u32,
@@ -92,7 +94,8 @@ pub(crate) struct FieldSchema {
     pub(crate) number: u32,
     pub(crate) field_type: FieldType,
     pub(crate) cardinality: Cardinality,
-    /// Whether JSON writes the fields of this message into the parent object; see [`pods_api_proto::markers::INLINED`].
+    /// Whether JSON writes the fields of this message into the parent object; see
+    /// [`pods_api_proto::markers::INLINED`].
     pub(crate) is_inlined: bool,
     /// Whether a zero value is written; see [`pods_api_proto::markers::ZERO_IS_KEPT`].
     pub(crate) keeps_zero: bool,
@@ -108,8 +111,8 @@ impl MessageSchema {
         self.fields.get(usize::from(index).wrapping_sub(1))
     }
 
-    /// Iterates over the fields that are members of the JSON object, each with the field of the inlined message that
-    /// contains it, if any.
+    /// Iterates over the fields that are members of the JSON object, each with the field of the inlined
+    /// message that contains it, if any.
     pub(crate) fn json_members(&self) -> impl Iterator<Item = (Option<&FieldSchema>, &FieldSchema)> {
         self.fields.iter().flat_map(|field| {
             let inlined = field.message().filter(|_| field.is_inlined);

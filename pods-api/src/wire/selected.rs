@@ -33,7 +33,8 @@ impl Selected {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct KeySet {
     keys: BTreeSet<Box<str>>,
-    /// Whether these keys are hidden, and all others are selected. Only [`invert`] makes this: clients cannot write it.
+    /// Whether these keys are hidden, and all others are selected. Only [`invert`] makes this: clients cannot
+    /// write it.
     are_hidden: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Names the spaces that break YAML although it looks right. Text has them after a copy from a web page or a chat.
+//! Names the spaces that break YAML although it looks right. Text has them after a copy from a web page or a
+//! chat.
 
 /// Describes the misplaced space that is nearest to the line of an error.
 pub(crate) fn find_near(text: &str, error_line: usize) -> Option<(usize, String)> {

@@ -1,5 +1,5 @@
-//! Changes fields of an encoded Pod without decoding it. The bytes of all other fields stay the same, and fields that
-//! are not in the schema are kept.
+//! Changes fields of an encoded Pod without decoding it. The bytes of all other fields stay the same, and
+//! fields that are not in the schema are kept.
 //!
 //! The input must be canonical, and the output is canonical.
 
@@ -27,8 +27,8 @@ pub(crate) fn encode_identity(uid: &str, namespace: &str, name: &str) -> Bytes {
     pod.into()
 }
 
-/// Marks a Pod as deleted: adds the annotation [`DELETED`], and sets `metadata.deletionTimestamp` to `seconds` since
-/// 1970 if the Pod has none.
+/// Marks a Pod as deleted: adds the annotation [`DELETED`], and sets `metadata.deletionTimestamp` to
+/// `seconds` since 1970 if the Pod has none.
 ///
 /// # Errors
 /// The bytes are not an encoded Pod.
@@ -102,8 +102,8 @@ impl<'a> PodEdit<'a> {
         self.replace(number::META_ANNOTATIONS, key, Vec::new())
     }
 
-    /// Removes `metadata.resourceVersion` and `metadata.managedFields`. They change with every write to the API server,
-    /// even if nothing else changes.
+    /// Removes `metadata.resourceVersion` and `metadata.managedFields`. They change with every write to the
+    /// API server, even if nothing else changes.
     pub fn without_bookkeeping(&mut self) -> &mut Self {
         self.replace(number::META_RESOURCE_VERSION, "", Vec::new());
         self.replace(number::META_MANAGED_FIELDS, "", Vec::new())
@@ -196,8 +196,8 @@ impl<'a> PodEdit<'a> {
                 while let Some((_, encoded)) = replacements.next_if(|(replaced, _)| **replaced < id) {
                     out.extend_from_slice(encoded);
                 }
-                // Skip an old field that has a replacement. A repeated field occurs several times, so the replacement
-                // is written before the next field with a higher ID.
+                // Skip an old field that has a replacement. A repeated field occurs several times, so the
+                // replacement is written before the next field with a higher ID.
                 if replacements.peek().is_none_or(|(replaced, _)| **replaced != id) {
                     out.extend_from_slice(field.raw);
                 }

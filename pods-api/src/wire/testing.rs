@@ -1,7 +1,7 @@
 //! Generates pods and masks for property tests, fuzz targets and benchmarks.
 //!
-//! The generator follows the schema and can produce every message, list, map and leaf. [`Choices`] makes its decisions
-//! from bytes, so a property test shrinks a failing pod by removing bytes.
+//! The generator follows the schema and can produce every message, list, map and leaf. [`Choices`] makes its
+//! decisions from bytes, so a property test shrinks a failing pod by removing bytes.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,8 @@ const TEXTS: [&str; 16] = [
 const KEYS: [&str; 8] = ["a", "app.kubernetes.io/name", "b/c", "cpu", "memory", "x.y-z_0", "10", "é"];
 const QUANTITIES: [&str; 8] = ["0", "1", "500m", "1536Mi", "1e3", "-5Gi", "12345678901234567890", "7n"];
 
-/// Makes decisions from a sequence of bytes. When the bytes run out, it adds nothing more and picks the first option.
+/// Makes decisions from a sequence of bytes. When the bytes run out, it adds nothing more and picks the first
+/// option.
 #[derive(Debug, Clone)]
 pub struct Choices<'a>(&'a [u8]);
 
@@ -204,7 +205,8 @@ pub fn scrambled(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {
     out.into()
 }
 
-/// Copies a message. For each message in it, and last for the message itself, calls `change` with its encoded fields.
+/// Copies a message. For each message in it, and last for the message itself, calls `change` with its encoded
+/// fields.
 fn rewrite(
     out: &mut Vec<u8>,
     message: &'static MessageSchema,
@@ -252,8 +254,8 @@ fn rewrite(
 
 /// Generates a realistic running pod of at least `bytes` bytes. The same seed gives the same pod.
 ///
-/// Small pods have two containers with probes, mounts and a status. Larger pods have more environment variables,
-/// annotations and containers.
+/// Small pods have two containers with probes, mounts and a status. Larger pods have more environment
+/// variables, annotations and containers.
 #[must_use]
 pub fn plausible_pod(seed: u64, bytes: usize) -> Bytes {
     (1..)

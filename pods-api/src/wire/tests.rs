@@ -1,7 +1,7 @@
 //! Property tests of conversion and projection, with generated pods that cover the whole schema.
 //!
-//! They compare the results with independent implementations: `k8s-openapi` for JSON, `k8s-pb` for protobuf, and a
-//! simple projection of JSON values.
+//! They compare the results with independent implementations: `k8s-openapi` for JSON, `k8s-pb` for protobuf,
+//! and a simple projection of JSON values.
 
 use proptest::prelude::*;
 use prost::Message as _;

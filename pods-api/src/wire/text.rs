@@ -1,8 +1,8 @@
 //! Repairs text that is not UTF-8.
 //!
-//! A string in Go can have any bytes, and Kubernetes and container runtimes pass them on in protobuf messages. For
-//! example, the kubelet cuts a termination message after a number of bytes, even within a letter. Decoders in other
-//! languages, and prost, reject the whole message then.
+//! A string in Go can have any bytes, and Kubernetes and container runtimes pass them on in protobuf
+//! messages. For example, the kubelet cuts a termination message after a number of bytes, even within a
+//! letter. Decoders in other languages, and prost, reject the whole message then.
 
 use std::borrow::Cow;
 
@@ -33,7 +33,8 @@ pub(crate) fn decode_pod(pod: &Bytes) -> Result<Pod, prost::DecodeError> {
     Pod::decode(pod.clone()).or_else(|error| Pod::decode(canonical_pod(pod).map_err(|_| error)?))
 }
 
-/// Appends a message to `out`, with the text of all its string fields repaired. The schema must not be recursive.
+/// Appends a message to `out`, with the text of all its string fields repaired. The schema must not be
+/// recursive.
 pub(crate) fn repair_message(
     schema: &MessageDescriptor,
     message: &[u8],

@@ -8,11 +8,11 @@ const UNIX_EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// 0001-01-01T00:00:00Z, the zero value of Go's `time.Time`. In Kubernetes it means that the time is not set.
 const ZERO_TIME_SECONDS: i64 = -62_135_596_800;
 
-/// Converts RFC 3339 text to seconds since 1970 and drops fractions of a second. Returns `Some(None)` for the zero
-/// time, and `None` for a text that is not a time.
+/// Converts RFC 3339 text to seconds since 1970 and drops fractions of a second. Returns `Some(None)` for the
+/// zero time, and `None` for a text that is not a time.
 ///
-/// jiff has a parser, too, but it accepts texts that Kubernetes rejects: with a space instead of `T`, with lower case
-/// letters, or without a time.
+/// jiff has a parser, too, but it accepts texts that Kubernetes rejects: with a space instead of `T`, with
+/// lower case letters, or without a time.
 pub(crate) fn parse_rfc3339(text: &str) -> Option<Option<i64>> {
     let bytes = text.as_bytes();
     let shape = bytes.get(..19)?;
@@ -29,7 +29,8 @@ pub(crate) fn parse_rfc3339(text: &str) -> Option<Option<i64>> {
     Some((seconds != ZERO_TIME_SECONDS).then_some(seconds))
 }
 
-/// Converts seconds since 1970 to RFC 3339 text in UTC. Returns `None` for a year that does not have four digits.
+/// Converts seconds since 1970 to RFC 3339 text in UTC. Returns `None` for a year that does not have four
+/// digits.
 pub(crate) fn format_rfc3339(seconds: i64) -> Option<String> {
     // jiff supports the years from -9999 to 9999.
     let time = UNIX_EPOCH.checked_add(SignedDuration::from_secs(seconds)).ok()?;

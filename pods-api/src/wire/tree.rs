@@ -1,12 +1,12 @@
 //! JSON values with their line in the source text.
 //!
-//! [`super::parse_json`] and [`super::parse_yaml`] read a manifest into this tree. Defaults are set on the tree, and
-//! [`super::encode_pod`] encodes it. So an error at any stage can name the line and the field.
+//! [`super::parse_json`] and [`super::parse_yaml`] read a manifest into this tree. Defaults are set on the
+//! tree, and [`super::encode_pod`] encodes it. So an error at any stage can name the line and the field.
 
 use std::fmt;
 
-/// How deep lists and objects can nest. A Pod needs 12 levels, its managedFields up to about 30. The limit protects
-/// functions that walk the tree recursively.
+/// How deep lists and objects can nest. A Pod needs 12 levels, its managedFields up to about 30. The limit
+/// protects functions that walk the tree recursively.
 pub(super) const MAX_DEPTH: usize = 128;
 
 /// One value and its position in the source text.
@@ -98,7 +98,8 @@ impl TreeNode {
         (node.value != Value::Null).then_some(node)
     }
 
-    /// Sets the member `key` of an object and removes earlier members of that name. Ignores other types of values.
+    /// Sets the member `key` of an object and removes earlier members of that name. Ignores other types of
+    /// values.
     pub fn set(&mut self, key: &str, node: TreeNode) {
         let Value::Object(members) = &mut self.value else { return };
         members.retain(|member| &*member.key != key);

@@ -1,5 +1,5 @@
-//! Finds the fields of a manifest that are misspelled, or newer than the schema. [`encode_pod`](super::encode_pod) ignores
-//! them.
+//! Finds the fields of a manifest that are misspelled, or newer than the schema.
+//! [`encode_pod`](super::encode_pod) ignores them.
 
 use pods_api_proto::markers::KUBERNETES_VERSION;
 

@@ -79,8 +79,8 @@ impl<'a> Fields<'a> {
         self.offset
     }
 
-    /// Reads a length-delimited field whose tag and length take one byte each, as those of most fields do. Returns its number and
-    /// its value. Unlike `next`, this is small enough to be inlined.
+    /// Reads a length-delimited field whose tag and length take one byte each, as those of most fields do.
+    /// Returns its number and its value. Unlike `next`, this is small enough to be inlined.
     #[inline]
     pub(crate) fn next_short(&mut self) -> Option<(u32, FieldValue<'a>)> {
         let [tag @ 8..0x80, length @ ..0x80, rest @ ..] = self.message.get(self.offset..)? else {
@@ -235,8 +235,9 @@ pub(crate) fn put_int_field(out: &mut impl BufMut, number: u32, value: i64) {
 
 /// Writes a length-delimited field. `write` appends its content.
 ///
-/// The length precedes the content, whose size is not known yet. So this reserves one byte for it, and moves the
-/// content if the length takes more. This is cheaper than measuring the content first, or a buffer for each message.
+/// The length precedes the content, whose size is not known yet. So this reserves one byte for it, and moves
+/// the content if the length takes more. This is cheaper than measuring the content first, or a buffer for
+/// each message.
 #[inline]
 pub(crate) fn put_nested<E>(
     out: &mut Vec<u8>,

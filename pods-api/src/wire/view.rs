@@ -1,6 +1,7 @@
 //! Reads single fields of an encoded Pod without decoding it.
 //!
-//! If a field occurs several times, the last value counts, as in a decoder. In canonical bytes this does not happen.
+//! If a field occurs several times, the last value counts, as in a decoder. In canonical bytes this does not
+//! happen.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -58,7 +59,8 @@ impl<'a> PodView<'a> {
         Ok(view)
     }
 
-    /// Finds only the encoded metadata, which is enough for annotations and the creation time. Checks nothing.
+    /// Finds only the encoded metadata, which is enough for annotations and the creation time. Checks
+    /// nothing.
     pub(crate) fn of_metadata(pod: &'a [u8]) -> Self {
         Self { metadata: values_of(pod, number::POD_METADATA).last().unwrap_or_default(), ..Self::default() }
     }
@@ -72,14 +74,15 @@ impl<'a> PodView<'a> {
             .find_map(|entry| Some(read_entry(entry).ok()?.1))
     }
 
-    /// Whether this is a static pod, or the mirror of one: the kubelet has it from elsewhere than the API server.
+    /// Whether this is a static pod, or the mirror of one: the kubelet has it from elsewhere than the API
+    /// server.
     #[must_use]
     pub fn is_static(&self) -> bool {
         self.annotation(CONFIG_SOURCE).is_some_and(|source| source != "api")
     }
 
-    /// Iterates over `metadata.annotations`. They are not part of the view because they are long and few callers need
-    /// them.
+    /// Iterates over `metadata.annotations`. They are not part of the view because they are long and few
+    /// callers need them.
     pub fn annotations(&self) -> impl Iterator<Item = (Cow<'a, str>, Cow<'a, str>)> + use<'a> {
         // Malformed entries are skipped.
         values_of(self.metadata, number::META_ANNOTATIONS).filter_map(|entry| read_entry(entry).ok())
@@ -108,8 +111,8 @@ impl<'a> PodView<'a> {
             .max()
     }
 
-    /// Iterates over the names and IDs of all containers in the status, without the scheme of the runtime. Includes
-    /// containers that have ended. An ID can occur several times. Malformed fields are skipped.
+    /// Iterates over the names and IDs of all containers in the status, without the scheme of the runtime.
+    /// Includes containers that have ended. An ID can occur several times. Malformed fields are skipped.
     pub fn containers(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
         container_statuses(self.status).flat_map(|container| {
             let ids = ended_ids(container).chain([text_of(container, number::CONTAINER_ID)]);

@@ -1,12 +1,13 @@
 //! Parses YAML text into a tree in which every value has its line number.
 //!
-//! The kubelet converts YAML to JSON with sigs.k8s.io/yaml, which uses go-yaml v2. This parser gives the same result:
-//! YAML 1.1 booleans and octal numbers, the first document only, the last of several equal keys, and merge keys.
-//! [`scalar`] has the rules for scalars. The syntax is that of granit-parser (YAML 1.2), which differs only in cases
-//! that do not occur in manifests. granit-parser reports the position of each value; parsers based on serde do not.
+//! The kubelet converts YAML to JSON with sigs.k8s.io/yaml, which uses go-yaml v2. This parser gives the same
+//! result: YAML 1.1 booleans and octal numbers, the first document only, the last of several equal keys, and
+//! merge keys. [`scalar`] has the rules for scalars. The syntax is that of granit-parser (YAML 1.2), which
+//! differs only in cases that do not occur in manifests. granit-parser reports the position of each value;
+//! parsers based on serde do not.
 //!
-//! The text is untrusted: its depth and the memory of the tree, with aliases expanded, are limited. Parsing does not
-//! recurse.
+//! The text is untrusted: its depth and the memory of the tree, with aliases expanded, are limited. Parsing
+//! does not recurse.
 
 mod encoding;
 mod events;
@@ -59,7 +60,8 @@ struct Anchored {
     depth: usize,
 }
 
-/// Whether a value is written out or is an alias. go-yaml merges a list of mappings only if it is written out.
+/// Whether a value is written out or is an alias. go-yaml merges a list of mappings only if it is written
+/// out.
 #[derive(Clone, Copy, PartialEq)]
 enum Notation {
     Inline,
@@ -71,7 +73,8 @@ struct Loader<'text> {
     text: &'text str,
     events: YamlEvents<'text>,
     open: Vec<OpenCollection>,
-    /// Complete values by the parser's anchor number. An alias to a missing anchor is inside the anchored value.
+    /// Complete values by the parser's anchor number. An alias to a missing anchor is inside the anchored
+    /// value.
     anchors: HashMap<usize, Anchored>,
     /// Memory that the tree and the anchored values take.
     tree_bytes: usize,
@@ -157,8 +160,8 @@ impl<'text> Loader<'text> {
         Ok(None)
     }
 
-    /// Adds a complete value to the innermost open collection, as a key, a value or an item. Returns the value if no
-    /// collection is open: it is the root.
+    /// Adds a complete value to the innermost open collection, as a key, a value or an item. Returns the
+    /// value if no collection is open: it is the root.
     fn attach(
         &mut self,
         node: TreeNode,
@@ -168,7 +171,8 @@ impl<'text> Loader<'text> {
     ) -> Result<Option<TreeNode>, TextError> {
         count_memory(&mut self.tree_bytes, own_bytes(&node), at)?;
         if anchor != 0 {
-            // The copy counts, too. Otherwise the memory of nested anchors could grow with the square of their number.
+            // The copy counts, too. Otherwise the memory of nested anchors could grow with the square of
+            // their number.
             let (bytes, depth) = measure(&node);
             count_memory(&mut self.tree_bytes, bytes, at)?;
             self.anchors.insert(anchor, Anchored { node: node.clone(), bytes, depth });
@@ -190,7 +194,8 @@ impl<'text> Loader<'text> {
         Ok(None)
     }
 
-    /// Converts an error of the parser. Tabs are the most common cause, so the message about them says what to do.
+    /// Converts an error of the parser. Tabs are the most common cause, so the message about them says what
+    /// to do.
     fn syntax_error(&self, error: &ScanError) -> TextError {
         let at = error.marker();
         let has_tab_in_indentation =
@@ -202,8 +207,8 @@ impl<'text> Loader<'text> {
     }
 }
 
-/// Adds the members of a merge key's value at the position of `<<`, as go-yaml v2 does: they override members before
-/// it, and members after it override them. In a list of mappings the first one takes precedence.
+/// Adds the members of a merge key's value at the position of `<<`, as go-yaml v2 does: they override members
+/// before it, and members after it override them. In a list of mappings the first one takes precedence.
 fn merge(members: &mut Vec<ObjectMember>, node: TreeNode, notation: Notation) -> Result<(), &'static str> {
     const EXPECTED: &str = "the value of a merge key (<<) must be a mapping or a list of mappings";
     match node.value {

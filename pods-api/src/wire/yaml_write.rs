@@ -7,7 +7,8 @@ use serde_saphyr::{DoubleQuoted, ser_options};
 
 /// Writes a value as a YAML document.
 ///
-/// Quotes each string that a reader of YAML 1.1 or 1.2 would take for another type, such as `yes`, `012` or a date.
+/// Quotes each string that a reader of YAML 1.1 or 1.2 would take for another type, such as `yes`, `012` or a
+/// date.
 ///
 /// # Errors
 /// If the library rejects the value. No JSON value is known for which it does.
@@ -29,7 +30,8 @@ impl Serialize for YamlValue<'_> {
                 (None, Some(float)) => serializer.serialize_f64(float),
                 (None, None) => serializer.serialize_str(number.as_str()),
             },
-            // Parsers that descend from libyaml, Go's among them, reject a literal block that begins with a tab.
+            // Parsers that descend from libyaml, Go's among them, reject a literal block that begins with a
+            // tab.
             Value::String(text) if text.trim_start_matches('\n').starts_with('\t') => {
                 DoubleQuoted(text).serialize(serializer)
             }

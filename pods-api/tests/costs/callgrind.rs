@@ -62,9 +62,9 @@ impl Profile {
         counts.instructions as f64 / counts.calls as f64
     }
 
-    /// Parses the output of callgrind. Each function has a line with its own instructions for each source line, and
-    /// after `calls=` a line with the instructions of these calls. The name of a function is written only the first
-    /// time, together with a number.
+    /// Parses the output of callgrind. Each function has a line with its own instructions for each source
+    /// line, and after `calls=` a line with the instructions of these calls. The name of a function is
+    /// written only the first time, together with a number.
     fn parse(text: &str) -> Self {
         let mut profile = Self::default();
         let mut names: HashMap<&str, &str> = HashMap::new();

@@ -145,8 +145,8 @@ impl Client {
         allocations
     }
 
-    /// Does the work of a worker: passes received bytes to the connection, or wakes it if there are none, and sends its
-    /// output. Returns the number of sent bytes.
+    /// Does the work of a worker: passes received bytes to the connection, or wakes it if there are none, and
+    /// sends its output. Returns the number of sent bytes.
     fn serve(&mut self, bytes: &[u8]) -> usize {
         if bytes.is_empty() {
             self.connection.wake();

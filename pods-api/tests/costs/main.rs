@@ -1,9 +1,9 @@
-//! Tests of the number of allocations and instructions that an operation needs. Unlike times, these numbers do not
-//! depend on the load of the machine.
+//! Tests of the number of allocations and instructions that an operation needs. Unlike times, these numbers
+//! do not depend on the load of the machine.
 //!
-//! Callgrind counts the instructions, in a build with the test profile. Their number is no measure of speed, but shows
-//! when an operation does more work than before. The operations do not use sockets. The integration tests count system
-//! calls.
+//! Callgrind counts the instructions, in a build with the test profile. Their number is no measure of speed,
+//! but shows when an operation does more work than before. The operations do not use sockets. The integration
+//! tests count system calls.
 #![allow(clippy::unwrap_used, reason = "clippy does not recognize helper functions as tests")]
 
 mod allocations;
@@ -45,8 +45,8 @@ const INSTRUCTIONS: [(&str, f64); 11] = [
     ("::decode_counted", 31.9),
 ];
 
-/// The relative deviation that is allowed. New versions of the compiler and of libraries change the numbers by a few
-/// percent.
+/// The relative deviation that is allowed. New versions of the compiler and of libraries change the numbers
+/// by a few percent.
 const TOLERANCE: f64 = 0.15;
 
 /// An environment variable that is set during the run under callgrind.

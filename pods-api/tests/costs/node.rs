@@ -1,5 +1,5 @@
-//! Measures single steps: the publication of a change, its delivery to a watch, the projection of a pod, and the
-//! decoding of header fields.
+//! Measures single steps: the publication of a change, its delivery to a watch, the projection of a pod, and
+//! the decoding of header fields.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::client::{CHANGING, MASK, PODS, pod};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The store applies a change, publishes the snapshot and appends the event to the log. One watch is open.
+    /// The store applies a change, publishes the snapshot and appends the event to the log. One watch is
+    /// open.
     Publish,
     /// A watch reads an event from the log and encodes its message.
     Take,

@@ -1,7 +1,8 @@
-//! Holds each check and each alert against one rule: it reports a problem only if clients get wrong, missing or much later
-//! answers, or lack a feature that was asked for. A fallback that works is `ok`.
+//! Holds each check and each alert against one rule: it reports a problem only if clients get wrong, missing
+//! or much later answers, or lack a feature that was asked for. A fallback that works is `ok`.
 //!
-//! A new check or alert needs a row here. A fault that flags can cause runs here, and any other names the test that causes it.
+//! A new check or alert needs a row here. A fault that flags can cause runs here, and any other names the
+//! test that causes it.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -395,7 +395,8 @@ fn bash_completes_commands_and_names_of_pods() {
         ("get pods -o j", "json jsonpath= jsonpath-as-json="),
         ("get pods --no", "--no-headers"),
     ] {
-        // As bash does after a tab: the function gets the program, the word to complete and the word before it.
+        // As bash does after a tab: the function gets the program, the word to complete and the word before
+        // it.
         let complete = format!(
             "{script}\nCOMP_WORDS=(pods-api {line}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
              _clap_complete_pods_api pods-api \"${{COMP_WORDS[COMP_CWORD]}}\" x; echo \"${{COMPREPLY[*]}}\""

@@ -32,8 +32,8 @@ fn production_files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the other modules of the library that a file uses, each with the line. Ignores what is at the end: unit
-/// tests, and the one re-export that keeps a path of a release.
+/// Returns the other modules of the library that a file uses, each with the line. Ignores what is at the end:
+/// unit tests, and the one re-export that keeps a path of a release.
 fn imports(source: &str) -> Vec<(usize, &str)> {
     let (source, _) = source.split_once("\n#[cfg(test)]\nmod tests {").unwrap_or((source, ""));
     let source = source.strip_suffix("pub use crate::proxy::fuzzing;\n").unwrap_or(source);

@@ -51,7 +51,8 @@ fn agents_are_served_over_tls_while_the_disk_is_full() {
     let [before, state] = ["before", "state"].map(|name| files.path().join(name));
     fs::create_dir(&state).unwrap();
     assert!(tls_setup(&before).start().stop().success());
-    // It has the port of the last start. Without it, the test does not depend on whether that is chosen again.
+    // It has the port of the last start. Without it, the test does not depend on whether that is chosen
+    // again.
     fs::remove_file(before.join("kubeconfig")).unwrap();
 
     let server = serve_with_full_disk(&before, &state);

@@ -1,5 +1,5 @@
-//! Tests of lookups by container, process and cgroup. They need root, because they create cgroups and move processes
-//! into them.
+//! Tests of lookups by container, process and cgroup. They need root, because they create cgroups and move
+//! processes into them.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

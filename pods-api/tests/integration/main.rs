@@ -1,5 +1,5 @@
-//! Tests of the whole server: the binary with a temporary socket, and clients. `cargo xtask test --quick` runs them, so
-//! a test that needs another tool belongs to `tests/system`.
+//! Tests of the whole server: the binary with a temporary socket, and clients. `cargo xtask test --quick`
+//! runs them, so a test that needs another tool belongs to `tests/system`.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "test code that clippy takes for the product's")]
 

@@ -80,8 +80,8 @@ impl Page {
     }
 }
 
-/// Returns the words of a text that begin with `prefix`. A word consists of letters, digits and the characters in
-/// `others`.
+/// Returns the words of a text that begin with `prefix`. A word consists of letters, digits and the
+/// characters in `others`.
 fn words<'a>(text: &'a str, prefix: &str, others: &str) -> Vec<&'a str> {
     let words =
         text.split(|character: char| !character.is_ascii_alphanumeric() && !others.contains(character));
@@ -141,7 +141,8 @@ fn documented_flags_and_variables_exist() {
     });
 }
 
-/// Returns a command that only parses the arguments of a documented one. `None` if that is of another program.
+/// Returns a command that only parses the arguments of a documented one. `None` if that is of another
+/// program.
 fn parsing_command(text: &str) -> Option<Vec<String>> {
     // A number stands for the output of another command, which is always a process ID.
     let text = match text.split_once("$(") {
@@ -157,7 +158,8 @@ fn parsing_command(text: &str) -> Option<Vec<String>> {
         ["cargo", "xtask", arguments @ ..] if !arguments.is_empty() => {
             [&["xtask", "--parse-only"], arguments].concat()
         }
-        // With --help, the program only checks its other arguments. After `--`, it would be the name of a pod.
+        // With --help, the program only checks its other arguments. After `--`, it would be the name of a
+        // pod.
         ["pods-api", _, ..] => [words.split(|word| *word == "--").next()?, &["--help"]].concat(),
         _ => return None,
     };
@@ -244,8 +246,8 @@ fn labels(scrape: &str, name: &str) -> Option<String> {
     Some(names.split_once(' ')?.0.replace('=', "").replace("{}", ""))
 }
 
-/// Returns the page about metrics, made from the names and help texts of a server with every source and socket. A metric
-/// without a sample keeps the labels that it has in `old_page`.
+/// Returns the page about metrics, made from the names and help texts of a server with every source and
+/// socket. A metric without a sample keeps the labels that it has in `old_page`.
 fn metrics_page(old_page: &str) -> String {
     let files = tempfile::tempdir().unwrap();
     let path = |name: &str| files.path().join(name).display().to_string();

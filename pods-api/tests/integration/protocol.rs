@@ -1,4 +1,5 @@
-//! Tests of gRPC and HTTP/2 with unusual clients, and of the number of system calls. Most run with both drivers.
+//! Tests of gRPC and HTTP/2 with unusual clients, and of the number of system calls. Most run with both
+//! drivers.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -36,8 +37,8 @@ fn wait_for_no_watcher(server: &Server) {
 
 #[test]
 fn every_authority_is_accepted() {
-    // On a UNIX socket, C and Swift send the percent-encoded path, Java and old versions of Go the path, others
-    // nothing.
+    // On a UNIX socket, C and Swift send the percent-encoded path, Java and old versions of Go the path,
+    // others nothing.
     on_both_drivers(|server| {
         let path = server.socket().to_str().unwrap().to_owned();
         let encoded = path.replace('/', "%2F");

@@ -1,8 +1,8 @@
 //! The promises of the releases: what they have stored still opens, and what they have offered still exists.
 //!
-//! In `cargo xtask upgrade`, each release has itself written its directory in `tests/release`, and added its lines
-//! to the list `offered.txt`. Do not edit the files. Their keys and tokens belong to test nodes that no longer
-//! exist.
+//! In `cargo xtask upgrade`, each release has itself written its directory in `tests/release`, and added its
+//! lines to the list `offered.txt`. Do not edit the files. Their keys and tokens belong to test nodes that no
+//! longer exist.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,8 +32,8 @@ fn version_of(release: &Path) -> Vec<u32> {
     version.trim().split('.').map(|number| number.parse().unwrap()).collect()
 }
 
-/// Lists the pods of the namespace `default` at `server`, and trusts only the authority that the release has put into its
-/// kubeconfig. Without `token`, uses the one that is there, too.
+/// Lists the pods of the namespace `default` at `server`, and trusts only the authority that the release has
+/// put into its kubeconfig. Without `token`, uses the one that is there, too.
 fn list_over_tls(release: &Path, server: &str, token: Option<&str>) -> (u64, Vec<Pod>) {
     let mut config = Kubeconfig::read_from(release.join("state/kubeconfig")).unwrap();
     config.clusters[0].cluster.as_mut().unwrap().server = Some(server.to_owned());

@@ -1,7 +1,7 @@
 //! A caller that has reached all its limits does not affect another one.
 //!
-//! The greedy caller is this test program, the other one is the command `pods-api`. Both run as root, and the server
-//! treats different programs of root as different callers.
+//! The greedy caller is this test program, the other one is the command `pods-api`. Both run as root, and the
+//! server treats different programs of root as different callers.
 
 use std::collections::HashMap;
 

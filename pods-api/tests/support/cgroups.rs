@@ -115,7 +115,8 @@ pub(crate) fn remove(cgroup: &Path) -> Result<()> {
     fs::remove_dir(cgroup)
 }
 
-/// Wraps a command, so that its process joins a cgroup before it executes the program, as in a container runtime.
+/// Wraps a command, so that its process joins a cgroup before it executes the program, as in a container
+/// runtime.
 pub(crate) fn within(cgroup: &Path, command: &Command) -> Command {
     let mut moved = command_in(cgroup);
     moved.arg(command.get_program()).args(command.get_args());

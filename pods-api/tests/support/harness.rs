@@ -1,6 +1,6 @@
-//! Starts the server as a child process with a temporary directory. Dropping a [`Server`] ends the process and removes
-//! the directory. If the test failed, this also prints the server's log. The process also ends with the thread that
-//! started it.
+//! Starts the server as a child process with a temporary directory. Dropping a [`Server`] ends the process
+//! and removes the directory. If the test failed, this also prints the server's log. The process also ends
+//! with the thread that started it.
 
 mod process;
 
@@ -164,7 +164,8 @@ impl Setup {
     }
 }
 
-/// If the test is killed, nothing drops the `Server`. The signal stays set while a wrapper executes the server.
+/// If the test is killed, nothing drops the `Server`. The signal stays set while a wrapper executes the
+/// server.
 fn ending_with_this_thread(command: &mut Command) -> &mut Command {
     // SAFETY: between fork and exec, the closure only makes a system call.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) }

@@ -358,7 +358,8 @@ fn wrong_values_are_refused_by_name() {
         ("kubernetesApi: {caSecret: authority}", "kubernetesApi.enabled"),
         // Without quotes, this is the number 438.
         ("access: {socketMode: 0666}", "access/socketMode"),
-        // YAML and --set split a rule at its commas. The first part alone would admit the caller to everything.
+        // YAML and --set split a rule at its commas. The first part alone would admit the caller to
+        // everything.
         ("access: {rules: [gid=990,profile=no-env]}", "access/rules/1"),
         ("runtime: {socket: 'unix:///run/crio/crio.sock'}", "runtime/socket"),
         ("kubelet: {rootDirectory: var/lib/kubelet}", "kubelet/rootDirectory"),

@@ -1,5 +1,5 @@
-//! Runs the commands of the README and `docs/install.md` that compile the program with the release profile, as printed.
-//! They compile all dependencies again, so only `cargo xtask release` runs them.
+//! Runs the commands of the README and `docs/install.md` that compile the program with the release profile,
+//! as printed. They compile all dependencies again, so only `cargo xtask release` runs them.
 //!
 //! They write their results to `target/readme`, so that they do not replace programs that other tests run.
 
@@ -37,7 +37,8 @@ fn shell(command: &str) -> Command {
     shell.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "4");
     // Debug information and the compression of the package would take minutes, too.
     shell.envs([("CARGO_PROFILE_RELEASE_DEBUG", "false"), ("DPKG_DEB_COMPRESSOR_LEVEL", "0")]);
-    // These variables describe the package of this test. With them, cargo would compile some dependencies again.
+    // These variables describe the package of this test. With them, cargo would compile some dependencies
+    // again.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"]
             .iter()
@@ -97,8 +98,8 @@ fn program_is_installed_from_git_as_printed() {
     let mut install = shell(&format!("nice -n 19 {command}"));
     install.env("CARGO_INSTALL_ROOT", directory.path());
     install.env("CARGO_TARGET_DIR", directory.path().join("target"));
-    // This builds the last commit, which can differ from the work tree. With a wrapper, cargo gives the crates of the
-    // workspace other file names, so that no other build takes them for its own.
+    // This builds the last commit, which can differ from the work tree. With a wrapper, cargo gives the
+    // crates of the workspace other file names, so that no other build takes them for its own.
     install.env("RUSTC_WORKSPACE_WRAPPER", "/usr/bin/env");
     succeed(&mut install);
     let version = succeed(Command::new(directory.path().join("bin/pods-api")).arg("--version"));

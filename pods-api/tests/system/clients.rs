@@ -1,5 +1,5 @@
-//! gRPC clients in other languages. Each program in `tests/clients/` runs its own checks, and names the one that
-//! failed.
+//! gRPC clients in other languages. Each program in `tests/clients/` runs its own checks, and names the one
+//! that failed.
 
 use std::path::PathBuf;
 use std::process::Command;

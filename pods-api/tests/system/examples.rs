@@ -170,8 +170,8 @@ fn go_library_and_examples_pass_their_tests_under_the_race_detector() {
     }
 }
 
-/// The commands of the documentation add the library to an agent that uses client-go, and build that agent. It
-/// has the versions of the other Go programs, whose packages are compiled already.
+/// The commands of the documentation add the library to an agent that uses client-go, and build that agent.
+/// It has the versions of the other Go programs, whose packages are compiled already.
 #[test]
 fn go_library_is_added_to_an_agent_without_changing_its_versions() {
     if Clients::GoLibrary.find().is_none() {

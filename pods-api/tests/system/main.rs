@@ -1,5 +1,5 @@
-//! Tests of the server with other programs: eBPF, containerd, Kubernetes nodes, Helm, systemd, and clients in other
-//! languages. `cargo xtask setup` installs what they need.
+//! Tests of the server with other programs: eBPF, containerd, Kubernetes nodes, Helm, systemd, and clients in
+//! other languages. `cargo xtask setup` installs what they need.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr, reason = "test code that clippy takes for the product's")]
 

@@ -16,7 +16,8 @@ pub(crate) const ONE_BY_ONE: &str = "one-by-one";
 pub(crate) const EXECUTES: &str = "executes";
 
 fn exit_thread(code: i32) {
-    // SAFETY: this ends only the current thread, which holds no lock. No other thread uses anything on its stack.
+    // SAFETY: this ends only the current thread, which holds no lock. No other thread uses anything on its
+    // stack.
     unsafe { libc::syscall(libc::SYS_exit, code) };
 }
 

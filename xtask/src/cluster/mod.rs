@@ -1,5 +1,5 @@
-//! `cargo xtask cluster`: runs pods-api on a real Kubernetes node, to try it by hand. The crate `pods-api-testnode`
-//! starts the node and removes it when the command ends.
+//! `cargo xtask cluster`: runs pods-api on a real Kubernetes node, to try it by hand. The crate
+//! `pods-api-testnode` starts the node and removes it when the command ends.
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -39,8 +39,8 @@ pub(crate) struct Arguments {
     /// Run this pods-api binary instead of building one.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// Download Kubernetes 1.29 with micromamba, instead of compiling the newest version for ten minutes. That node has
-    /// no crictl, and its kubelet has no Pods API.
+    /// Download Kubernetes 1.29 with micromamba, instead of compiling the newest version for ten minutes.
+    /// That node has no crictl, and its kubelet has no Pods API.
     #[arg(long)]
     prebuilt: bool,
 }
@@ -74,7 +74,8 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             let shell = ["bash", "-c", SHELL].map(str::to_owned);
             let command = if command.is_empty() { &shell } else { &**command };
             let mut on_node = TestNode::running()?.command(&command[0])?;
-            // The path for programs outside of the node. On the node, the server and its clients have the default paths.
+            // The path for programs outside of the node. On the node, the server and its clients have the
+            // default paths.
             on_node.env_remove("PODS_API_SOCKET");
             // The namespace in which the kubelet's containers are, for ctr.
             on_node.args(&command[1..]).env("CONTAINERD_NAMESPACE", "k8s.io");

@@ -16,8 +16,8 @@ const SETTINGS: &str = "/etc/default/pods-api";
 const MANUAL: &str = "/usr/share/man/man1";
 const DOCUMENTATION: &str = "/usr/share/doc/pods-api";
 
-/// Creates the package in the directory `output`. Runs the program, which prints its completion scripts and its manual.
-/// `compression` is an algorithm that dpkg-deb knows.
+/// Creates the package in the directory `output`. Runs the program, which prints its completion scripts and
+/// its manual. `compression` is an algorithm that dpkg-deb knows.
 pub(crate) fn create(
     platform: &Platform,
     program: &NamedTempFile,
@@ -62,7 +62,8 @@ fn control(platform: &Platform, program: &Path) -> Result<String> {
         source.path().join("debian/control"),
         "Source: pods-api\n\nPackage: pods-api\nArchitecture: any\n",
     )?;
-    // `-l` adds the libraries of the cross compiler for arm64, whose packages have other names than those on arm64.
+    // `-l` adds the libraries of the cross compiler for arm64, whose packages have other names than those on
+    // arm64.
     let libraries = read_output(
         in_root("dpkg-shlibdeps")
             .current_dir(source.path())

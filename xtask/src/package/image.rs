@@ -22,13 +22,13 @@ pub(super) fn create(programs: &[Program], output: &Path) -> Result<PathBuf> {
     Ok(archive)
 }
 
-/// Creates an image with the program and the libraries that it needs. The manifests and the chart in `deploy/` use its
-/// name.
+/// Creates an image with the program and the libraries that it needs. The manifests and the chart in
+/// `deploy/` use its name.
 fn image(Program { platform, file }: &Program, licences: &str) -> Result<Image> {
     let mut image = Image::new(&format!("localhost/pods-api:{VERSION}"), &[PROGRAM])
         .for_architecture(platform.name())
-        // Probes need the admin listener, also with another socket. If the DaemonSet set this variable, `kubectl apply`
-        // would undo `kubectl set env`.
+        // Probes need the admin listener, also with another socket. If the DaemonSet set this variable,
+        // `kubectl apply` would undo `kubectl set env`.
         .with_variable("PODS_API_ADMIN", "127.0.0.1:9477")
         .with_label("org.opencontainers.image.version", VERSION)
         .with_label("org.opencontainers.image.licenses", "Apache-2.0");

@@ -1,4 +1,5 @@
-//! Collects the licences of the software in the program. Most of them require that packages contain their text.
+//! Collects the licences of the software in the program. Most of them require that packages contain their
+//! text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

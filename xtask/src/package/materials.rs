@@ -1,6 +1,7 @@
 //! Writes the bills of materials: the crates that the program is built from, as SPDX.
 //!
-//! cargo-sbom does not select a platform or features, so it also lists some crates that the program does not contain.
+//! cargo-sbom does not select a platform or features, so it also lists some crates that the program does not
+//! contain.
 
 use std::fs;
 use std::path::{Path, PathBuf};

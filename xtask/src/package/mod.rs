@@ -35,11 +35,12 @@ const SUMS: &str = "SHA256SUMS";
 // The arguments of `cargo xtask release` contain these, and would have a group of the same name.
 #[group(skip)]
 pub(crate) struct Arguments {
-    /// Create the files for this architecture [default: that of this machine]. With amd64,arm64, one image has both.
+    /// Create the files for this architecture [default: that of this machine]. With amd64,arm64, one image
+    /// has both.
     #[arg(long, value_parser = ["amd64", "arm64"], value_delimiter = ',')]
     arch: Vec<String>,
-    /// Package this pods-api binary instead of building one with optimisation. Give one for each architecture, in the
-    /// same order.
+    /// Package this pods-api binary instead of building one with optimisation. Give one for each
+    /// architecture, in the same order.
     #[arg(long, value_name = "PATH")]
     binary: Vec<PathBuf>,
     /// Write the files into this directory [default: target/packages].
@@ -67,7 +68,8 @@ impl Arguments {
         ReleaseFiles::read(&self.directory())
     }
 
-    /// Returns each architecture with its binary, sorted by name. Without a binary, the program must be built.
+    /// Returns each architecture with its binary, sorted by name. Without a binary, the program must be
+    /// built.
     fn targets(&self) -> Result<BTreeMap<&str, Option<&PathBuf>>> {
         let mut names: Vec<&str> = self.arch.iter().map(String::as_str).collect();
         if names.is_empty() {
@@ -149,8 +151,8 @@ fn create_bench(platform: &Platform, output: &Path) -> Result<PathBuf> {
     Ok(archive)
 }
 
-/// Builds the programs unless the arguments name them. Returns them and the directory for the files, into which it
-/// writes their debug symbols.
+/// Builds the programs unless the arguments name them. Returns them and the directory for the files, into
+/// which it writes their debug symbols.
 fn prepare(arguments: &Arguments, profile: &str) -> Result<(Vec<Program>, PathBuf)> {
     // A missing tool must not be noticed only after the first build.
     let platforms =
@@ -180,7 +182,8 @@ fn report(file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Copies a program without its debug symbols, which are nine tenths of the file. Debuggers find them in `symbols`.
+/// Copies a program without its debug symbols, which are nine tenths of the file. Debuggers find them in
+/// `symbols`.
 pub(crate) fn strip(platform: &Platform, binary: &Path, symbols: Option<&Path>) -> Result<NamedTempFile> {
     let stripped = NamedTempFile::new().context("creating a temporary file")?;
     let mut objcopy = platform.objcopy();

@@ -1,5 +1,5 @@
-//! The architecture of a release. On other machines than arm64, a cross compiler builds the program for arm64, and QEMU
-//! runs it.
+//! The architecture of a release. On other machines than arm64, a cross compiler builds the program for
+//! arm64, and QEMU runs it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,8 +27,8 @@ const BUILD_EBPF: &str = "PODS_API_BUILD_EBPF";
 pub(crate) enum Platform {
     /// That of this machine.
     Native,
-    /// arm64, on another machine. The directory contains the libraries and the busybox that Debian has for it, and the
-    /// record of each library's package.
+    /// arm64, on another machine. The directory contains the libraries and the busybox that Debian has for
+    /// it, and the record of each library's package.
     Arm64(TempDir),
 }
 
@@ -63,7 +63,8 @@ impl Platform {
         }
     }
 
-    /// Builds the server with the profile `release`, or the server and pods-bench with [`DIST`]. Returns the path of the server.
+    /// Builds the server with the profile `release`, or the server and pods-bench with [`DIST`]. Returns the
+    /// path of the server.
     pub(crate) fn build(&self, profile: &str) -> Result<PathBuf> {
         let (mut cargo, directory) = self.build_command(profile);
         run(&mut cargo)?;
@@ -83,8 +84,8 @@ impl Platform {
     /// Also returns the directory of the profiles.
     fn build_command(&self, profile: &str) -> (Command, PathBuf) {
         let mut cargo = cargo();
-        // A package must contain the eBPF programs. Other builds leave the variable alone, because each change of it
-        // compiles the server again.
+        // A package must contain the eBPF programs. Other builds leave the variable alone, because each
+        // change of it compiles the server again.
         if std::env::var_os(BUILD_EBPF).is_none() {
             cargo.env(BUILD_EBPF, "require");
         }
@@ -127,13 +128,14 @@ impl Platform {
         }
     }
 
-    /// The shared libraries of a program and its loader: each path on the platform, and that of the file here.
+    /// The shared libraries of a program and its loader: each path on the platform, and that of the file
+    /// here.
     pub(crate) fn libraries(&self, program: &Path) -> Result<Vec<(PathBuf, PathBuf)>> {
         let (libraries, root) = match self {
             Self::Native => (shared_libraries(program)?, Path::new("/")),
             Self::Arm64(root) => {
-                // With this variable, which `ldd` uses too, the loader prints the libraries and does not start the
-                // program.
+                // With this variable, which `ldd` uses too, the loader prints the libraries and does not
+                // start the program.
                 let list = read_output(self.command(program).env("LD_TRACE_LOADED_OBJECTS", "1"))?;
                 (library_paths(&list), root.path())
             }

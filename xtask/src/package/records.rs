@@ -14,7 +14,8 @@ use super::platform::LIBRARY_PACKAGES;
 use super::{Platform, VERSION, licences};
 use crate::shell::{run, say};
 
-/// Writes the list of the linked crates into a program, in the format of cargo-auditable. That tool would build the program again.
+/// Writes the list of the linked crates into a program, in the format of cargo-auditable. That tool would
+/// build the program again.
 pub(super) fn add_crates(platform: &Platform, program: &Path) -> Result<()> {
     let mut crates = BTreeSet::new();
     for (manifest, package) in licences::workspaces("pods-api") {

@@ -1,5 +1,5 @@
-//! Builds the Dockerfile with buildah, and checks that the server in its image loads the eBPF programs. The base image
-//! comes from mmdebstrap, so the check needs no registry.
+//! Builds the Dockerfile with buildah, and checks that the server in its image loads the eBPF programs. The
+//! base image comes from mmdebstrap, so the check needs no registry.
 
 use std::path::Path;
 use std::process::Command;
@@ -61,7 +61,8 @@ pub(super) fn run() -> Result<()> {
     Ok(())
 }
 
-/// A command of buildah that keeps all images in `directory`. The driver `vfs` mounts nothing that could outlast a failure.
+/// A command of buildah that keeps all images in `directory`. The driver `vfs` mounts nothing that could
+/// outlast a failure.
 fn buildah(directory: &Path, arguments: &[&str]) -> Command {
     let mut buildah = in_root("buildah");
     buildah.arg("--storage-driver=vfs").arg("--root").arg(directory.join("images"));

@@ -17,7 +17,8 @@ pub(crate) const RELEASES: [&str; 9] = [
     "338d7729",
 ];
 
-/// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it is missing.
+/// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it
+/// is missing.
 pub(crate) fn files(commit: &str) -> Result<PathBuf> {
     build(commit, &cache_directory().join("releases"), "dev", "debug")
 }
@@ -47,8 +48,8 @@ fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<Pat
                 "--config=profile.dev.package.'*'.debug=false",
                 "--config=profile.dev.build-override.debug=false",
             ]);
-            // Cargo could take the crates of one version for those of another. But their file names depend on the path of
-            // this wrapper.
+            // Cargo could take the crates of one version for those of another. But their file names depend on
+            // the path of this wrapper.
             symlink("/usr/bin/env", &wrapper).context("creating a wrapper for the compiler")?;
             build.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
             run(build.args(["build", "--locked", "--package", "pods-api", "--profile", profile]))?;

@@ -14,7 +14,8 @@ use crate::shell::{self, cargo, in_root, read_output, root, say, status, target}
 const CRATES: [&str; 4] = ["pods_api", "pods_api_client", "pods_api_common", "pods_api_proto"];
 const APIDIFF: &str = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261009195045-ca0d7ba23607";
 
-/// Only rustdoc gets the variable that its JSON needs. If cargo had it, all dependencies would be checked again.
+/// Only rustdoc gets the variable that its JSON needs. If cargo had it, all dependencies would be checked
+/// again.
 const RUSTDOC: &str = "#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc \"$@\"\n";
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
 
@@ -59,8 +60,8 @@ pub(super) fn run() -> Result<()> {
     Ok(())
 }
 
-/// Writes the JSON of rustdoc for each crate into `output`. cargo-semver-checks could do that, but would ignore
-/// `Cargo.lock`, and check the dependencies once for each crate and version.
+/// Writes the JSON of rustdoc for each crate into `output`. cargo-semver-checks could do that, but would
+/// ignore `Cargo.lock`, and check the dependencies once for each crate and version.
 fn describe_crates(workspace: &Path, output: &Path) -> Result<()> {
     let rustdoc = output.join("rustdoc");
     let written = target().join("doc");

@@ -1,4 +1,5 @@
-//! Adds the Go library to agents with the oldest and the newest client-go. CI compiles only the newest dependencies.
+//! Adds the Go library to agents with the oldest and the newest client-go. CI compiles only the newest
+//! dependencies.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! `cargo xtask release`: writes the files of a release, and tests them. With `--scheduled`, it runs the slow checks of the
-//! source instead.
+//! `cargo xtask release`: writes the files of a release, and tests them. With `--scheduled`, it runs the slow
+//! checks of the source instead.
 
 mod dockerfile;
 mod earlier;
@@ -42,22 +42,26 @@ enum Step {
     Files,
     /// Looks for crates with known vulnerabilities, if their database can be fetched.
     Advisories,
-    /// Looks for breaks of the Rust and Go interfaces since the last release, whatever the version number allows.
+    /// Looks for breaks of the Rust and Go interfaces since the last release, whatever the version number
+    /// allows.
     Interfaces,
     /// Publishes the image and the chart to a registry on a test node, and installs them from there.
     Registry,
     /// Tests the upgrade from the last release to the image, the rollback, and Helm 3.
     Upgrade,
-    /// Installs the package and the chart in virtual machines with systemd, upgrades and reboots. Fails on iowait, denials
-    /// of AppArmor or warnings.
+    /// Installs the package and the chart in virtual machines with systemd, upgrades and reboots. Fails on
+    /// iowait, denials of AppArmor or warnings.
     Node,
-    /// Runs the packaged program on an emulated machine: that of the files if --arch has arm64, or else a debug build.
+    /// Runs the packaged program on an emulated machine: that of the files if --arch has arm64, or else a
+    /// debug build.
     Arm64,
     /// Adds the Go library to agents with the oldest and the newest client-go.
     Libraries,
-    /// Tests upgrades from the releases before the last one, and rollbacks. This is the first step of --scheduled.
+    /// Tests upgrades from the releases before the last one, and rollbacks. This is the first step of
+    /// --scheduled.
     Older,
-    /// Runs the packaged program on the largest supported node, in virtual machines with full preemption. They need 14 GiB.
+    /// Runs the packaged program on the largest supported node, in virtual machines with full preemption.
+    /// They need 14 GiB.
     Dense,
     /// Tests with containerd 1.7 and 2.x, with CRI-O, and with more versions of Kubernetes.
     Runtimes,
@@ -69,7 +73,8 @@ enum Step {
     Kernels,
     /// Runs the tests of the unsafe code with AddressSanitizer.
     Sanitizer,
-    /// Runs the two commands of the README in a fresh clone, in an ordinary container, as root and as another user.
+    /// Runs the two commands of the README in a fresh clone, in an ordinary container, as root and as another
+    /// user.
     Newcomer,
     /// Runs the commands of the manual that build with the release profile.
     Builds,
@@ -90,7 +95,8 @@ enum Outcome {
 /// Runs `cargo xtask release`.
 pub(crate) fn execute(arguments: &Arguments) -> ExitCode {
     let (summary, code) = std::thread::scope(|scope| {
-        // The optimised builds leave cores idle, so the tests compile beside them. A step repeats and reports what fails here.
+        // The optimised builds leave cores idle, so the tests compile beside them. A step repeats and reports
+        // what fails here.
         if arguments.only.is_empty() && !arguments.scheduled && setup::ensure(Purpose::Vm).is_ok() {
             scope.spawn(|| lower_priority().and_then(|()| vm::Binaries::build(package::Platform::Native)));
         }

@@ -1,5 +1,6 @@
-//! Runs the two commands of the README as a newcomer does: in a fresh clone of the last commit, in a Debian system that
-//! has only Rust and the packages that the README names. The system is a container with the restrictions of Docker's.
+//! Runs the two commands of the README as a newcomer does: in a fresh clone of the last commit, in a Debian
+//! system that has only Rust and the packages that the README names. The system is a container with the
+//! restrictions of Docker's.
 
 use std::fs;
 use std::path::Path;

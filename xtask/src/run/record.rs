@@ -1,4 +1,5 @@
-//! `cargo xtask run --record`: writes the [recording](super::recording) from the watch of a test node's API server.
+//! `cargo xtask run --record`: writes the [recording](super::recording) from the watch of a test node's API
+//! server.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -1,7 +1,8 @@
 //! One minute of the pods of a real node, and the endless watch that repeats it. No I/O.
 //!
-//! The file has one event of the API server's watch in each line, with the `time` at which it arrived. The pods of the
-//! first events exist for the whole minute. All others are created and deleted within it, so it can be repeated.
+//! The file has one event of the API server's watch in each line, with the `time` at which it arrived. The
+//! pods of the first events exist for the whole minute. All others are created and deleted within it, so it
+//! can be repeated.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -62,8 +63,8 @@ impl Recording {
             .as_str()
     }
 
-    /// Returns the events of a replay that has begun at `start`, without an end. Their pods have current times, rising
-    /// resource versions, and in each round new UIDs.
+    /// Returns the events of a replay that has begun at `start`, without an end. Their pods have current
+    /// times, rising resource versions, and in each round new UIDs.
     pub(super) fn repeat(&self, start: Timestamp) -> impl Iterator<Item = Event> {
         let lasting: HashSet<_> = self.lasting().map(Event::uid).collect();
         let rounds = (0..).flat_map(|round: u32| self.events.iter().map(move |event| (round, event)));

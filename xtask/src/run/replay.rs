@@ -1,5 +1,5 @@
-//! Plays the API server for a [`Recording`]. It answers only what pods-api asks: a get of the Node, and a watch that
-//! begins with all pods.
+//! Plays the API server for a [`Recording`]. It answers only what pods-api asks: a get of the Node, and a
+//! watch that begins with all pods.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};

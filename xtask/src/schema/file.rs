@@ -1,4 +1,5 @@
-//! Edits a `.proto` file of the project line by line, so that its comments and its removed fields stay. No I/O.
+//! Edits a `.proto` file of the project line by line, so that its comments and its removed fields stay. No
+//! I/O.
 
 use anyhow::{Context as _, Result, ensure};
 

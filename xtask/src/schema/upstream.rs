@@ -1,7 +1,7 @@
 //! Reads the facts about the fields of a package of Kubernetes. No I/O.
 //!
-//! `generated.proto` has the types and the numbers, and says what OpenAPI requires. `types.go` has the JSON names, and
-//! says what Go omits. Tools format both files, so each field has one line.
+//! `generated.proto` has the types and the numbers, and says what OpenAPI requires. `types.go` has the JSON
+//! names, and says what Go omits. Tools format both files, so each field has one line.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,5 @@
-//! Compiles bpf-linker, which is only available as source. It must have the LLVM of Debian's compiler for BPF, which
-//! changes with Debian's updates.
+//! Compiles bpf-linker, which is only available as source. It must have the LLVM of Debian's compiler for
+//! BPF, which changes with Debian's updates.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +10,8 @@ use super::apt;
 use crate::shell::{cargo, has_program, in_root, read_output, run};
 use crate::tools;
 
-/// The tested version of bpf-linker, and the newest LLVM that it supports. A later LLVM gets the newest bpf-linker.
+/// The tested version of bpf-linker, and the newest LLVM that it supports. A later LLVM gets the newest
+/// bpf-linker.
 const TESTED: (&str, u32) = ("0.13.0", 23);
 
 /// Whether `PODS_API_BUILD_EBPF` names compiled programs, so that the build needs no tools for them.
@@ -30,7 +31,8 @@ pub(super) fn is_current() -> bool {
 
 /// Compiles it against Debian's LLVM. By default, the build would download LLVM.
 ///
-/// The debug profile takes less than half the time. The program is as fast, because nearly all work is done by LLVM.
+/// The debug profile takes less than half the time. The program is as fast, because nearly all work is done
+/// by LLVM.
 pub(super) fn compile() -> Result<()> {
     let version = llvm_version()?;
     let name = format!("llvm-{version}");

@@ -1,7 +1,7 @@
 //! Installs the finished client programs of the tests, and the packages that their scripts import.
 //!
-//! After an installation, the list of packages is copied. When the list and its copy differ, the packages are installed
-//! again.
+//! After an installation, the list of packages is copied. When the list and its copy differ, the packages are
+//! installed again.
 
 use std::fs;
 use std::path::PathBuf;
@@ -86,7 +86,8 @@ pub(super) fn install_python_packages() -> Result<()> {
     PYTHON.record()
 }
 
-/// Installs for the Python of the system, which the pod of kopf mounts. Uses the pip of [`install_python_packages`].
+/// Installs for the Python of the system, which the pod of kopf mounts. Uses the pip of
+/// [`install_python_packages`].
 pub(super) fn install_kopf() -> Result<()> {
     run(in_root(clients_directory().join("python/bin/python"))
         .args(["-m", "pip", "--python=/usr/bin/python3", "install", "--quiet", "--disable-pip-version-check"])
@@ -144,7 +145,8 @@ pub(super) fn promtool() -> PathBuf {
     clients_directory().join("promtool")
 }
 
-/// Only unpacks Debian's package, because its installation would start a service. That of conda-forge lacks promtool.
+/// Only unpacks Debian's package, because its installation would start a service. That of conda-forge lacks
+/// promtool.
 pub(super) fn install_promtool() -> Result<()> {
     cache::keep(&promtool(), |work, programs| {
         let unpacked = work.join("unpacked");

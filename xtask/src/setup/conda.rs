@@ -9,7 +9,8 @@ use pods_api_testnode::programs;
 use crate::cache;
 use crate::shell::{has_program, in_root, run};
 
-/// Installs the oldest supported version of Kubernetes, and etcd. Building them would take another ten minutes.
+/// Installs the oldest supported version of Kubernetes, and etcd. Building them would take another ten
+/// minutes.
 pub(super) fn install_oldest_kubernetes() -> Result<()> {
     install_kubernetes(programs::OLDEST_VERSION)?;
     install_program(&format!("etcd={}", programs::OLDEST_ETCD_VERSION), &programs::oldest_etcd())

@@ -1,7 +1,7 @@
 //! `cargo xtask setup`: installs the programs and packages that a command needs and this machine lacks.
 //!
-//! Debian packages need root. Everything else is installed into the user's directories. If nothing is missing,
-//! [`ensure`] prints nothing.
+//! Debian packages need root. Everything else is installed into the user's directories. If nothing is
+//! missing, [`ensure`] prints nothing.
 
 mod apt;
 mod bpf_linker;

@@ -1,4 +1,5 @@
-//! Installs compiled programs from Python wheels. This takes seconds, while compiling them would take minutes.
+//! Installs compiled programs from Python wheels. This takes seconds, while compiling them would take
+//! minutes.
 
 use anyhow::{Context as _, Result, bail};
 

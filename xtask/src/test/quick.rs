@@ -1,4 +1,5 @@
-//! `cargo xtask test --quick`: runs the tests that need no other tools than the README names, and compiles no others.
+//! `cargo xtask test --quick`: runs the tests that need no other tools than the README names, and compiles no
+//! others.
 //!
 //! These tests are a part of the blocking tier. `--remaining` runs all others.
 

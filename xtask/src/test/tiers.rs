@@ -1,8 +1,8 @@
 //! Says which test is in which tier.
 //!
-//! The blocking tier runs for each change, so a test belongs there only if its failure is our fault. It has the
-//! quick tests, and what this file names. All other tests are in the slow tier. That includes each new test with
-//! Kubernetes, each new test program, and each new module of `pods-api/tests/system`.
+//! The blocking tier runs for each change, so a test belongs there only if its failure is our fault. It has
+//! the quick tests, and what this file names. All other tests are in the slow tier. That includes each new
+//! test with Kubernetes, each new test program, and each new module of `pods-api/tests/system`.
 
 use clap::ValueEnum;
 
@@ -17,7 +17,8 @@ pub(super) enum Tier {
     Slow,
 }
 
-/// The modules and tests of `pods-api/tests/system` that block a change, each as the beginning of a test's name.
+/// The modules and tests of `pods-api/tests/system` that block a change, each as the beginning of a test's
+/// name.
 pub(super) const BLOCKING_SYSTEM_TESTS: &[&str] = &[
     // With Kubernetes: the three calls, a batch of the oracle, outages, and the chart.
     "cluster::calls::list_get_and_watch_agree_with_the_kubelet",

@@ -1,5 +1,5 @@
-//! Installs the chart on a node as production has it: cgroup v2 alone, systemd, AppArmor and containerd 2.x. The control
-//! plane is that of a test node. The machine has a disk for `/var/lib`, and boots twice.
+//! Installs the chart on a node as production has it: cgroup v2 alone, systemd, AppArmor and containerd 2.x.
+//! The control plane is that of a test node. The machine has a disk for `/var/lib`, and boots twice.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,6 @@
-//! Runs the server on a node with the cgroups of most real nodes: cgroup v2, the systemd driver, and crun, which runs
-//! processes in a cgroup below that of their container. The server gets no events from the runtime, as with CRI-O.
+//! Runs the server on a node with the cgroups of most real nodes: cgroup v2, the systemd driver, and crun,
+//! which runs processes in a cgroup below that of their container. The server gets no events from the
+//! runtime, as with CRI-O.
 
 use anyhow::Result;
 use pods_api_testnode::programs;
@@ -11,8 +12,8 @@ use crate::package::{self, Platform};
 /// crun talks to systemd through D-Bus.
 pub(super) const PACKAGES: &[&str] = &["dbus", "crun", "bpftool"];
 
-/// Returns the files of the node. Its script checks that an exit comes from the kernel, and that the pinned map has the
-/// cgroup of a process.
+/// Returns the files of the node. Its script checks that an exit comes from the kernel, and that the pinned
+/// map has the cgroup of a process.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     let files = FileTree::new()?;
     // The system has their libraries.

@@ -61,7 +61,8 @@ impl Kernel {
         Ok(found.trim_end().into())
     }
 
-    /// Returns the directory with the unpacked packages of the kernel. Downloads them if they are missing or outdated.
+    /// Returns the directory with the unpacked packages of the kernel. Downloads them if they are missing or
+    /// outdated.
     fn unpack(self, architecture: &str) -> Result<PathBuf> {
         let link = cache_directory().join("vm").join(format!("{}-{architecture}", self.suite()));
         let metapackage = format!("linux-image-cloud-{architecture}");
@@ -71,8 +72,8 @@ impl Kernel {
     }
 }
 
-/// Returns the packages that contain the release's current kernel, on which its metapackage depends. In newer releases,
-/// the image is in a package of its own.
+/// Returns the packages that contain the release's current kernel, on which its metapackage depends. In newer
+/// releases, the image is in a package of its own.
 fn packages(release: &Release<'_>, metapackage: &str) -> Result<Vec<String>> {
     let is_kernel = |name: &String| {
         let version = name.strip_prefix("linux-image-").or_else(|| name.strip_prefix("linux-binary-"));

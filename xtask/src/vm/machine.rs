@@ -1,5 +1,5 @@
-//! Runs a virtual machine. Its files are in one archive in memory, and its output goes to the
-//! serial console. QEMU emulates the processor, which is slow, so tests in the machine must not assert durations.
+//! Runs a virtual machine. Its files are in one archive in memory, and its output goes to the serial console.
+//! QEMU emulates the processor, which is slow, so tests in the machine must not assert durations.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -20,8 +20,9 @@ const SIZE: [&str; 4] = ["-smp", "2", "-m", "3072"];
 const RELEASE: &str = "xtask-vm: Linux ";
 /// `init.sh` prints this at the end, followed by the exit code of `/main`.
 const EXIT_CODE: &str = "xtask-vm: ended with ";
-/// Linux prints this if it meets a breakpoint that it does not expect. It sets breakpoints while it patches its own code, and
-/// QEMU before 8.1 can keep one in its translation of that code. Commit deba78709a of QEMU has the fix.
+/// Linux prints this if it meets a breakpoint that it does not expect. It sets breakpoints while it patches
+/// its own code, and QEMU before 8.1 can keep one in its translation of that code. Commit deba78709a of QEMU
+/// has the fix.
 const STALE_BREAKPOINT: &str = " int3: 0000 [#1]";
 /// The maximum number of attempts to boot a machine.
 const MAX_BOOTS: usize = 3;
@@ -59,8 +60,8 @@ pub(super) fn run(platform: &Platform, kernel: Kernel, files: &[u8]) -> Result<M
     run_with(Command::new("timeout"), TIMEOUT, &["-nic", "none"], "", platform, kernel, files)
 }
 
-/// Like [`run`], with a command for the program `timeout`, its seconds, and further arguments of QEMU and of the kernel. A reboot ends the
-/// run, too.
+/// Like [`run`], with a command for the program `timeout`, its seconds, and further arguments of QEMU and of
+/// the kernel. A reboot ends the run, too.
 pub(super) fn run_with(
     mut timeout: Command,
     seconds: &str,
@@ -113,8 +114,8 @@ pub(super) fn run_with(
     })
 }
 
-/// Boots again if the kernel crashes at a [stale breakpoint](STALE_BREAKPOINT) before the machine's script starts. A later
-/// crash fails the test, because our programs could have caused it.
+/// Boots again if the kernel crashes at a [stale breakpoint](STALE_BREAKPOINT) before the machine's script
+/// starts. A later crash fails the test, because our programs could have caused it.
 fn retry_crashed_boot(mut boot: impl FnMut() -> Result<MachineRun>) -> Result<MachineRun> {
     for _ in 1..MAX_BOOTS {
         let run = boot()?;

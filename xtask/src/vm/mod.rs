@@ -1,5 +1,5 @@
-//! `cargo xtask vm`: runs tests in virtual machines, with kernels and cgroup hierarchies that this machine does not
-//! have.
+//! `cargo xtask vm`: runs tests in virtual machines, with kernels and cgroup hierarchies that this machine
+//! does not have.
 
 mod chart;
 mod crun;
@@ -31,8 +31,8 @@ pub(crate) struct Arguments {
     /// Run the tests of the eBPF programs on these kernels [default: all].
     #[arg(long = "kernel", value_enum)]
     kernels: Vec<Kernel>,
-    /// Run the server on three Kubernetes nodes with cgroup v2 instead: with runc, with systemd and crun, and from the
-    /// chart with systemd and AppArmor.
+    /// Run the server on three Kubernetes nodes with cgroup v2 instead: with runc, with systemd and crun, and
+    /// from the chart with systemd and AppArmor.
     #[arg(long, conflicts_with = "kernels")]
     node: bool,
     /// Install the Debian package in a Debian system instead.
@@ -41,8 +41,8 @@ pub(crate) struct Arguments {
     /// Run the server on the largest supported node instead. This needs 6 GB of memory.
     #[arg(long, conflicts_with_all = ["kernels", "node", "package", "arch"])]
     supported_node: bool,
-    /// Build for this architecture, and run the tests of the eBPF programs and the packaged program there [default
-    /// kernel: 6.1].
+    /// Build for this architecture, and run the tests of the eBPF programs and the packaged program there
+    /// [default kernel: 6.1].
     #[arg(long, value_parser = ["arm64"], conflicts_with_all = ["node", "package"])]
     arch: Option<String>,
 }
@@ -108,7 +108,8 @@ pub(crate) fn run_on_arm64(package: Option<PathBuf>) -> Result<()> {
     Ok(())
 }
 
-/// Runs tests for this machine's architecture. They install the files of `release`, or else the build of the tests.
+/// Runs tests for this machine's architecture. They install the files of `release`, or else the build of the
+/// tests.
 pub(crate) fn run(tests: &[MachineTest], release: Option<ReleaseFiles>) -> Result<()> {
     let mut machines = Machines::prepare(Platform::Native, tests)?;
     machines.binaries.release = release;
@@ -154,7 +155,8 @@ impl<'a> Machines<'a> {
         })
     }
 
-    /// Creates the Debian systems of the tests if they are missing. Lowers the priority of the calling thread.
+    /// Creates the Debian systems of the tests if they are missing. Lowers the priority of the calling
+    /// thread.
     fn create_systems(&self) {
         // A test repeats what fails here, and reports the error.
         let _ = lower_priority();
@@ -262,7 +264,8 @@ impl Binaries {
 
     pub(crate) fn build(platform: Platform) -> Result<Self> {
         let mut build = cargo();
-        // The same build as in `cargo xtask test`, so that cargo does not build twice. It includes the server.
+        // The same build as in `cargo xtask test`, so that cargo does not build twice. It includes the
+        // server.
         build.args([
             "test",
             "--workspace",

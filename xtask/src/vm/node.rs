@@ -1,4 +1,5 @@
-//! Runs the server on a typical Kubernetes node: cgroup v2 with all controllers, containerd and the real kubelet.
+//! Runs the server on a typical Kubernetes node: cgroup v2 with all controllers, containerd and the real
+//! kubelet.
 
 use std::fs;
 use std::path::Path;
@@ -24,8 +25,8 @@ const PROGRAMS: [&str; 7] = [
     "/usr/lib/cni/loopback",
 ];
 
-/// Returns the files of the node. Its script checks that the server uses eBPF and io_uring, and finds the node's pod
-/// and its process.
+/// Returns the files of the node. Its script checks that the server uses eBPF and io_uring, and finds the
+/// node's pod and its process.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     let main = format!("MODULES='{}'\n{}", MODULES.join(" "), include_str!("node/main.sh"));
     let files = machine::files(&binaries.platform, &main)?;
@@ -57,8 +58,8 @@ pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     files.archive()
 }
 
-/// Creates a container image that contains only busybox. The pod uses it, and so does its sandbox, which runs the entry
-/// point.
+/// Creates a container image that contains only busybox. The pod uses it, and so does its sandbox, which runs
+/// the entry point.
 pub(super) fn image() -> Result<Vec<u8>> {
     let archive = tempfile::NamedTempFile::new().context("creating a file")?;
     let mut image = Image::new("localhost/busybox:1", &["/bin/busybox", "sleep", "1000000"]);

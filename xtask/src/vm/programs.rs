@@ -7,8 +7,8 @@ use anyhow::Result;
 use super::{Binaries, machine};
 use crate::package::Platform;
 
-/// Tests whose result can depend on the kernel: events, exits, losses, callers, sends, iowait, capabilities, and
-/// the memory limit of old kernels.
+/// Tests whose result can depend on the kernel: events, exits, losses, callers, sends, iowait, capabilities,
+/// and the memory limit of old kernels.
 const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::exits:: \
     kernel::shares::processes kernel::unavailable::small_memory kernel::callers:: kernel::lookups::process kernel::lookups::slot \
     kernel::rules:: kernel::pages:: kernel::idle:: kernel::capabilities::";

@@ -1,4 +1,5 @@
-//! Boots the largest node that the manual supports, and runs `kernel::supported_node` with an optimised server on it.
+//! Boots the largest node that the manual supports, and runs `kernel::supported_node` with an optimised
+//! server on it.
 
 use std::process::Command;
 
@@ -14,7 +15,8 @@ pub(super) const KERNELS: [Kernel; 2] = [Kernel::Newest, Kernel::V6_1];
 /// The kernel allows 100,000 processes only with so many CPUs and so much memory. The machine starts two of
 /// the CPUs, and touches about a third of the memory.
 const HARDWARE: [&str; 6] = ["-smp", "128", "-m", "14336", "-nic", "none"];
-/// The kernel patches its code while it boots, which in QEMU before 8.1 can crash a second CPU. So that one starts afterwards.
+/// The kernel patches its code while it boots, which in QEMU before 8.1 can crash a second CPU. So that one
+/// starts afterwards.
 const KERNEL_ARGUMENTS: &str = "maxcpus=1 possible_cpus=512 preempt=full";
 const START_CPU: &str = "echo 1 >/sys/devices/system/cpu/cpu1/online || exit";
 const SECONDS: &str = "2400";

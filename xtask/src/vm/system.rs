@@ -15,8 +15,8 @@ use crate::shell::{in_root, run};
 pub(super) const KERNEL: Kernel = Kernel::V6_1;
 const ARCHIVE: &str = "root.cpio";
 
-/// Returns the archive of a system with these additional packages and files. It runs `script`, and then powers itself
-/// off. The script can call the shell function `eventually`.
+/// Returns the archive of a system with these additional packages and files. It runs `script`, and then
+/// powers itself off. The script can call the shell function `eventually`.
 pub(super) fn with(packages: &[&str], files: &FileTree, script: &str) -> Result<Vec<u8>> {
     let script = [include_str!("system/start.sh"), script].concat();
     for (path, contents, mode) in [

@@ -1,7 +1,8 @@
 //! The cgroups of a node.
 //!
-//! Every process that is started on the node joins the node's cgroup, and so do its children. Only the processes of
-//! pods are below `kubepods`. So the node can be found and removed without files with process IDs.
+//! Every process that is started on the node joins the node's cgroup, and so do its children. Only the
+//! processes of pods are below `kubepods`. So the node can be found and removed without files with process
+//! IDs.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -32,7 +33,8 @@ fn mounts(kind: &str) -> Result<Vec<PathBuf>, NodeError> {
     Ok(lines.filter(|fields| fields.get(2) == Some(&kind)).map(|fields| fields[1].into()).collect())
 }
 
-/// Returns a command that joins a cgroup and then becomes another program. Add that program and its arguments.
+/// Returns a command that joins a cgroup and then becomes another program. Add that program and its
+/// arguments.
 pub fn command_in(cgroup: &Path) -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", "echo $$ >\"$0\" && exec \"$@\""]).arg(cgroup.join("cgroup.procs"));
@@ -49,7 +51,8 @@ pub(crate) fn create_root(slot: Slot) -> Result<(), NodeError> {
     let mut hierarchies = mounts("cgroup")?;
     let unified = mount()?;
     if hierarchies.is_empty() {
-        // In cgroup v2, a cgroup has only the controllers that its parent enables. The kubelet names any that it lacks.
+        // In cgroup v2, a cgroup has only the controllers that its parent enables. The kubelet names any that
+        // it lacks.
         let controllers = fs::read_to_string(unified.join("cgroup.controllers")).unwrap_or_default();
         for controller in controllers.split_whitespace() {
             let _ = fs::write(unified.join("cgroup.subtree_control"), format!("+{controller}"));

@@ -1,7 +1,8 @@
 //! Finds the client programs of the tests, which `cargo xtask setup` builds. No test compiles them.
 //!
 //! All checkouts share the programs in the user's cache. The name of a build's directory has a digest of its
-//! sources. So after a change of the sources, the directory is missing, and `setup` builds the programs again.
+//! sources. So after a change of the sources, the directory is missing, and `setup` builds the programs
+//! again.
 
 use std::fs;
 use std::path::{Path, PathBuf};

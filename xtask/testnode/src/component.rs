@@ -1,7 +1,7 @@
 //! The programs of the node, and their arguments.
 //!
-//! The paths are those of kubeadm. Settings that differ between nodes are in configuration files, so the arguments are
-//! constant.
+//! The paths are those of kubeadm. Settings that differ between nodes are in configuration files, so the
+//! arguments are constant.
 
 use std::fmt;
 use std::str::FromStr;
@@ -55,8 +55,8 @@ impl Component {
         }
     }
 
-    /// Whether a process with the name of this component and these arguments is the component. pods-api is also a
-    /// client, and a user can start more servers, each with its own socket.
+    /// Whether a process with the name of this component and these arguments is the component. pods-api is
+    /// also a client, and a user can start more servers, each with its own socket.
     pub(crate) fn has_arguments(self, arguments: &[&[u8]]) -> bool {
         let has_own_socket = || arguments.iter().any(|it| *it == b"--socket" || it.starts_with(b"--socket="));
         self != Self::PodsApi || (arguments.first() == Some(&&b"serve"[..]) && !has_own_socket())

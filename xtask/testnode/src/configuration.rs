@@ -28,8 +28,8 @@ pub(crate) fn write(slot: Slot, options: Options) -> Result<(), NodeError> {
     fs::create_dir(&manifests).map_err(NodeError::at("creating", &manifests))
 }
 
-/// Test machines may lack AppArmor and huge pages, so these are disabled. Lowering the OOM score is disabled, too,
-/// because it needs a capability that containers do not have.
+/// Test machines may lack AppArmor and huge pages, so these are disabled. Lowering the OOM score is disabled,
+/// too, because it needs a capability that containers do not have.
 ///
 /// containerd 1.6 knows no later format than version 2, and 2.x converts it.
 fn containerd() -> String {
@@ -61,8 +61,8 @@ fn network() -> String {
     .replace("SUBNET", POD_SUBNET)
 }
 
-/// The settings of kubeadm that are not the default, and settings for development machines: the kubelet must also run
-/// with cgroup v1, swap and a full disk.
+/// The settings of kubeadm that are not the default, and settings for development machines: the kubelet must
+/// also run with cgroup v1, swap and a full disk.
 fn kubelet(slot: Slot, options: Options) -> String {
     let cgroup_root = if options.is_in_container { "/kubelet".to_owned() } else { slot.cgroup_root() };
     let endpoint = options.runtime.endpoint();

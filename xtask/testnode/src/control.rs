@@ -20,15 +20,16 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A start that takes longer than this is reported.
 const SLOW_START: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
-/// A probe starts a program, which takes CPU time from the component. So the pauses between probes grow up to this.
+/// A probe starts a program, which takes CPU time from the component. So the pauses between probes grow up to
+/// this.
 const LONGEST_POLL: Duration = Duration::from_millis(300);
 const LOG_LINES: usize = 20;
 
 impl TestNode {
     /// Starts a component, unless it runs, and waits until it answers.
     ///
-    /// After a start of the API server, also starts the scheduler and the controller manager again, unless they were
-    /// stopped. Otherwise, they would wait for up to half a minute before they connect again.
+    /// After a start of the API server, also starts the scheduler and the controller manager again, unless
+    /// they were stopped. Otherwise, they would wait for up to half a minute before they connect again.
     ///
     /// # Errors
     ///
@@ -110,7 +111,8 @@ impl TestNode {
             }
             thread::sleep(POLL);
         }
-        // A process that exits loses its command line before it closes its sockets, and leaves its cgroup after that.
+        // A process that exits loses its command line before it closes its sockets, and leaves its cgroup
+        // after that.
         while signalled.is_some_and(|(pid, _)| cgroups::processes(self.slot).contains(&pid)) {
             thread::sleep(POLL);
         }
@@ -152,8 +154,8 @@ impl TestNode {
         }
     }
 
-    /// Whether a program listens on the socket of pods-api. Returns at once. A probe waits a second for a listener, and
-    /// the bench would count that time as a part of the server's start.
+    /// Whether a program listens on the socket of pods-api. Returns at once. A probe waits a second for a
+    /// listener, and the bench would count that time as a part of the server's start.
     fn has_listener(&self) -> bool {
         UnixStream::connect(self.path("/run/pods-api/pods-api.sock")).is_ok()
     }
@@ -165,8 +167,8 @@ impl TestNode {
         probe.is_some_and(|output| output.is_ok_and(|output| output.status.success()))
     }
 
-    /// Repeats a command on the node until it succeeds. Fails if the component that it needs ends. If it takes long,
-    /// prints what the component has to do.
+    /// Repeats a command on the node until it succeeds. Fails if the component that it needs ends. If it
+    /// takes long, prints what the component has to do.
     pub(crate) fn wait_for(
         &mut self,
         component: Component,

@@ -113,8 +113,8 @@ impl Authority {
         self.issue(name, subject, &["extendedKeyUsage=clientAuth"])
     }
 
-    /// Creates a key and a certificate. `signer` are the certificate and the key of the authority. If empty, the
-    /// certificate signs itself.
+    /// Creates a key and a certificate. `signer` are the certificate and the key of the authority. If empty,
+    /// the certificate signs itself.
     fn request(
         &self,
         name: &str,

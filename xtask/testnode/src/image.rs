@@ -31,7 +31,8 @@ pub struct Image {
 }
 
 impl Image {
-    /// Creates an image without files. `reference` is its name and tag. `entrypoint` is the command that it runs.
+    /// Creates an image without files. `reference` is its name and tag. `entrypoint` is the command that it
+    /// runs.
     pub fn new(reference: &str, entrypoint: &[&str]) -> Self {
         let entrypoint = entrypoint.iter().map(|word| (*word).to_owned()).collect();
         let mut image = Self {
@@ -120,8 +121,8 @@ impl Image {
         Self::write_all(vec![self], archive)
     }
 
-    /// Writes images for different architectures to one archive, under the name of the first. A container runtime takes
-    /// the image for its machine.
+    /// Writes images for different architectures to one archive, under the name of the first. A container
+    /// runtime takes the image for its machine.
     ///
     /// # Errors
     ///

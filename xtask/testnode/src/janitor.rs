@@ -1,7 +1,8 @@
 //! Starts a process that removes the node.
 //!
-//! `Drop` does not run when a process is killed, and test runners kill tests. So a shell script in a separate process
-//! group waits until the owner closes a pipe or ends, and then removes the node. `Drop` uses the same script.
+//! `Drop` does not run when a process is killed, and test runners kill tests. So a shell script in a separate
+//! process group waits until the owner closes a pipe or ends, and then removes the node. `Drop` uses the same
+//! script.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};

@@ -1,18 +1,19 @@
 //! A real one-node Kubernetes on the developer's machine: etcd, kube-apiserver, kube-controller-manager,
 //! kube-scheduler, kubelet and containerd, with the files and addresses of a node that kubeadm set up.
 //!
-//! [`TestNode::start`] takes about six seconds. The node has separate network and mount namespaces, so other programs
-//! on the machine do not see its `/etc/kubernetes`, its `/run/containerd` or its API server at `https://10.0.0.1`.
-//! Programs that run on the node ([`TestNode::command`]) find all files and addresses of a normal node. The node is
-//! removed when the [`TestNode`] is dropped, and also when its process ends or is killed.
+//! [`TestNode::start`] takes about six seconds. The node has separate network and mount namespaces, so other
+//! programs on the machine do not see its `/etc/kubernetes`, its `/run/containerd` or its API server at
+//! `https://10.0.0.1`. Programs that run on the node ([`TestNode::command`]) find all files and addresses of
+//! a normal node. The node is removed when the [`TestNode`] is dropped, and also when its process ends or is
+//! killed.
 //!
-//! Several nodes can run side by side. Each has its own files and cgroups, but they share the machine's process IDs. So
-//! search [`TestNode::processes`] for a process, and not `/proc`.
+//! Several nodes can run side by side. Each has its own files and cgroups, but they share the machine's
+//! process IDs. So search [`TestNode::processes`] for a process, and not `/proc`.
 //!
 //! [`TestNode::start_containerd`] starts a node with containerd alone, for tests that create pods themselves.
 //!
-//! It needs root, Linux with cgroup v2 mounted (hybrid mode is enough), and what `cargo xtask setup --for cluster`
-//! installs.
+//! It needs root, Linux with cgroup v2 mounted (hybrid mode is enough), and what
+//! `cargo xtask setup --for cluster` installs.
 
 #![forbid(unsafe_code)]
 

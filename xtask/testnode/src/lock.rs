@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use crate::NodeError;
 use crate::slot::Slot;
 
-/// The time limit for waiting. Every test takes less time, but `cargo xtask cluster` can hold its lock for hours.
+/// The time limit for waiting. Every test takes less time, but `cargo xtask cluster` can hold its lock for
+/// hours.
 const TIMEOUT: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -21,8 +22,8 @@ pub struct NodeLock {
 }
 
 impl NodeLock {
-    /// Waits until no other process or thread holds the lock of the main node, and takes it. The holder may use the
-    /// cgroup `kubepods` at the root.
+    /// Waits until no other process or thread holds the lock of the main node, and takes it. The holder may
+    /// use the cgroup `kubepods` at the root.
     ///
     /// # Errors
     ///

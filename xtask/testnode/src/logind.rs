@@ -28,7 +28,8 @@ const REPLY_SERIAL: u8 = 5;
 const SENDER: u8 = 7;
 const SIGNATURE: u8 = 8;
 
-/// Lets the next kubelet of a node shut down gracefully. Dropping it restores the configuration for later ones.
+/// Lets the next kubelet of a node shut down gracefully. Dropping it restores the configuration for later
+/// ones.
 #[derive(Debug)]
 pub struct Logind {
     /// The thread sends the connection when the kubelet has subscribed.

@@ -129,15 +129,16 @@ pub(crate) fn enter(slot: Slot, program: impl AsRef<OsStr>) -> Result<Command, N
     let path = std::env::var_os("PATH").unwrap_or_default();
     let paths = [state.join("bin"), programs::directory()].into_iter().chain(std::env::split_paths(&path));
     command.env("PATH", std::env::join_paths(paths).unwrap_or(path));
-    // Programs must find their credentials like on a normal node. The node's kubectl uses the administrator's.
+    // Programs must find their credentials like on a normal node. The node's kubectl uses the
+    // administrator's.
     command.env_remove("KUBECONFIG");
     // kubectl finds its cache by the address of the API server, which is the same on all nodes.
     command.env("KUBECACHEDIR", state.join("kubectl"));
     Ok(command)
 }
 
-/// Creates the directories of the node. Each is mounted over the machine's directory with the same path, so this also
-/// creates those that the machine lacks.
+/// Creates the directories of the node. Each is mounted over the machine's directory with the same path, so
+/// this also creates those that the machine lacks.
 fn make_directories(state: &Path) -> Result<(), NodeError> {
     // `state` exists already. So a janitor that gets the lock after this function removes no mount point.
     let lock = lock::open(MOUNT_POINTS_LOCK.as_ref())?;

@@ -1,5 +1,5 @@
-//! What a test can need from the machine. Being root proves little, because a container takes away capabilities and
-//! system calls. So each need is checked by itself.
+//! What a test can need from the machine. Being root proves little, because a container takes away
+//! capabilities and system calls. So each need is checked by itself.
 
 use std::process::Command;
 
@@ -18,8 +18,8 @@ pub enum Need {
     Root,
     /// All of these capabilities.
     Capabilities(CapabilitySet),
-    /// That the server may read the executables of the test and its children. It needs CAP_SYS_PTRACE if they have any
-    /// capability.
+    /// That the server may read the executables of the test and its children. It needs CAP_SYS_PTRACE if they
+    /// have any capability.
     Executables,
     /// To act as another user or group, and to give files to them.
     OtherUsers,

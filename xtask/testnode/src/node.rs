@@ -20,7 +20,8 @@ use crate::{
 
 /// The name of the node.
 pub const NODE_NAME: &str = "node-1";
-/// An image with busybox and links for all its programs. Without a command, the container runs until it is stopped.
+/// An image with busybox and links for all its programs. Without a command, the container runs until it is
+/// stopped.
 pub const TEST_IMAGE: &str = "localhost/test:1";
 pub(crate) const SANDBOX_IMAGE: &str = "localhost/pause:1";
 
@@ -29,8 +30,8 @@ pub(crate) const SANDBOX_IMAGE: &str = "localhost/pause:1";
 pub enum Version {
     /// [`programs::VERSION`], with containerd 2.x.
     Newest,
-    /// [`programs::OLDEST_VERSION`], whose kubelet has no Pods API, with the machine's containerd. It is installed
-    /// ready built.
+    /// [`programs::OLDEST_VERSION`], whose kubelet has no Pods API, with the machine's containerd. It is
+    /// installed ready built.
     Oldest,
 }
 
@@ -68,9 +69,11 @@ pub struct Options {
     pub runtime: Runtime,
     /// Whether the kubelet serves its own Pods API if it has one, as it does by default.
     pub kubelet_pods_api: bool,
-    /// Whether the kubelet evicts pods whose volumes are too large, as it does by default. It then measures them.
+    /// Whether the kubelet evicts pods whose volumes are too large, as it does by default. It then measures
+    /// them.
     pub local_storage_limits: bool,
-    /// Whether the node imitates one of kind: it has its own PID and cgroup namespaces, and nothing at `/sys/fs/bpf`.
+    /// Whether the node imitates one of kind: it has its own PID and cgroup namespaces, and nothing at
+    /// `/sys/fs/bpf`.
     pub is_in_container: bool,
 }
 
@@ -108,7 +111,8 @@ struct Owned {
 }
 
 impl TestNode {
-    /// Starts a node and waits until it can run pods. If the machine runs eight such nodes, waits for the end of one.
+    /// Starts a node and waits until it can run pods. If the machine runs eight such nodes, waits for the end
+    /// of one.
     ///
     /// # Errors
     ///
@@ -126,8 +130,8 @@ impl TestNode {
         Self::start_in(&Slot::numbered(), options)
     }
 
-    /// Starts the main node of the machine, which other processes get from [`TestNode::running`]. Its pods are in the
-    /// cgroup `/kubepods`. If a main node runs, waits for its end.
+    /// Starts the main node of the machine, which other processes get from [`TestNode::running`]. Its pods
+    /// are in the cgroup `/kubepods`. If a main node runs, waits for its end.
     ///
     /// # Errors
     ///
@@ -177,8 +181,8 @@ impl TestNode {
         Ok(node)
     }
 
-    /// Starts a node that has containerd, but no Kubernetes. `programs` is a directory with another version of
-    /// containerd than the installed one.
+    /// Starts a node that has containerd, but no Kubernetes. `programs` is a directory with another version
+    /// of containerd than the installed one.
     ///
     /// # Errors
     ///
@@ -207,8 +211,8 @@ impl TestNode {
         let lock = NodeLock::acquire_any(slots)?;
         let slot = lock.slot;
         let state = slot.state();
-        // If the machine was restarted, the running pods do not belong to the old node whose directory is removed
-        // below.
+        // If the machine was restarted, the running pods do not belong to the old node whose directory is
+        // removed below.
         if !cgroups::node(slot)?.exists() {
             cgroups::check_no_pods(slot)?;
         }
@@ -243,7 +247,8 @@ impl TestNode {
         self.load_image(image::busybox(TEST_IMAGE, &command)?)
     }
 
-    /// Returns the main node, which another process has started. Dropping this value does not remove the node.
+    /// Returns the main node, which another process has started. Dropping this value does not remove the
+    /// node.
     ///
     /// # Errors
     ///
@@ -260,7 +265,8 @@ impl TestNode {
         })
     }
 
-    /// Returns a command that runs on the node, such as `kubectl`, `ctr` or `pods-api`. Add arguments as usual.
+    /// Returns a command that runs on the node, such as `kubectl`, `ctr` or `pods-api`. Add arguments as
+    /// usual.
     ///
     /// # Errors
     ///
@@ -278,9 +284,9 @@ impl TestNode {
         succeed(self.command("kubectl")?.args(arguments))
     }
 
-    /// Returns the path at which this process can access a file of the node. This works for files in `/etc/kubernetes`,
-    /// `/var/lib/kubelet`, `/run/containerd`, `/run/pods-api`, `/var/lib/pods-api` and similar directories. The node
-    /// shares all other files with the machine.
+    /// Returns the path at which this process can access a file of the node. This works for files in
+    /// `/etc/kubernetes`, `/var/lib/kubelet`, `/run/containerd`, `/run/pods-api`, `/var/lib/pods-api` and
+    /// similar directories. The node shares all other files with the machine.
     pub fn path(&self, path_on_node: impl AsRef<Path>) -> PathBuf {
         namespaces::outside(&self.slot.state(), path_on_node.as_ref())
     }
@@ -329,7 +335,8 @@ impl TestNode {
         self.link(OsStr::new("pods-api"), pods_api)
     }
 
-    /// Creates a link to a program on the node's PATH. It has priority over a program of the machine with this name.
+    /// Creates a link to a program on the node's PATH. It has priority over a program of the machine with
+    /// this name.
     ///
     /// # Errors
     ///
@@ -349,8 +356,8 @@ impl TestNode {
         Ok(())
     }
 
-    /// Removes the node, as dropping it does. No other node takes its place until the result is dropped. Returns `None`
-    /// and does nothing if this process does not own the node.
+    /// Removes the node, as dropping it does. No other node takes its place until the result is dropped.
+    /// Returns `None` and does nothing if this process does not own the node.
     pub fn remove(mut self) -> Option<NodeLock> {
         self.finish()
     }

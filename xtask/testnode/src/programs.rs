@@ -1,8 +1,8 @@
-//! Builds the programs of Kubernetes, etcd and crictl from their Go modules, and finds those that `cargo xtask setup`
-//! installs ready built.
+//! Builds the programs of Kubernetes, etcd and crictl from their Go modules, and finds those that
+//! `cargo xtask setup` installs ready built.
 //!
-//! The build compiles more than 3000 packages, which takes about ten minutes on two cores. So the programs are kept in the
-//! user's cache and not in `target/`, and all checkouts share them.
+//! The build compiles more than 3000 packages, which takes about ten minutes on two cores. So the programs
+//! are kept in the user's cache and not in `target/`, and all checkouts share them.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
@@ -15,7 +15,8 @@ use crate::{NodeError, Options, Version};
 /// The version of Kubernetes in `kubernetes/go.mod`.
 pub const VERSION: &str = env!("KUBERNETES_VERSION");
 
-/// The oldest version of Kubernetes that pods-api supports. The README, docs/platforms.md and the chart name it, too.
+/// The oldest version of Kubernetes that pods-api supports. The README, docs/platforms.md and the chart name
+/// it, too.
 pub const OLDEST_VERSION: &str = "1.29.4";
 /// The variable that names a version for [`Version::Oldest`] to stand for. That node then has containerd 2.x.
 pub const VERSION_VARIABLE: &str = "PODS_API_TEST_KUBERNETES";
@@ -36,8 +37,8 @@ const CRICTL: &str = "crictl";
 /// Has a module of its own, because it needs newer dependencies than Kubernetes.
 const CRICTL_PACKAGE: &str = "sigs.k8s.io/cri-tools/cmd/crictl@v1.37.0";
 
-/// The variable with which Go's compiler spends less time on garbage collection. Set it only for builds, because it
-/// would also change the programs that the bench measures.
+/// The variable with which Go's compiler spends less time on garbage collection. Set it only for builds,
+/// because it would also change the programs that the bench measures.
 pub const FAST_GO_COMPILER: (&str, &str) = ("GOGC", "400");
 
 /// At most this many packages are compiled. A machine that has some of them in Go's cache compiles fewer.
@@ -50,8 +51,8 @@ const MODULE: [(&str, &str); 3] = [
     ("etcd/main.go", include_str!("../kubernetes/etcd/main.go")),
 ];
 
-/// The project's directory in the user's cache, shared by all checkouts. Without a home directory, it is in the
-/// directory for temporary files.
+/// The project's directory in the user's cache, shared by all checkouts. Without a home directory, it is in
+/// the directory for temporary files.
 pub fn cache_directory() -> PathBuf {
     // The XDG Base Directory Specification ignores relative paths.
     let configured = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
@@ -109,8 +110,9 @@ pub fn helm_of(version: &str) -> PathBuf {
     cache_directory().join("tools").join(format!("helm-{version}")).join("helm")
 }
 
-/// Creates in `bin` a `kubectl` and a `helm` that have the administrator's rights on the node, and a `crictl` that finds
-/// the container runtime, also in a shell. Also links the other programs of this version of Kubernetes.
+/// Creates in `bin` a `kubectl` and a `helm` that have the administrator's rights on the node, and a `crictl`
+/// that finds the container runtime, also in a shell. Also links the other programs of this version of
+/// Kubernetes.
 pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
     let (kubernetes, etcd) = match options.version {
         Version::Newest => (directory(), directory().join(ETCD)),
@@ -125,7 +127,8 @@ pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
         symlink(kubernetes.join(name), &link).map_err(NodeError::at("creating", &link))?;
     }
     let configuration = bin.join("crictl.yaml");
-    // By default, crictl waits 2 s for each call, which is too short on a busy machine. The kubelet waits 120 s.
+    // By default, crictl waits 2 s for each call, which is too short on a busy machine. The kubelet waits 120
+    // s.
     fs::write(&configuration, format!("runtime-endpoint: {}\ntimeout: 120\n", options.runtime.endpoint()))
         .map_err(NodeError::at("writing", &configuration))?;
     let administrator = Path::new("/etc/kubernetes/admin.conf");
@@ -134,8 +137,8 @@ pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
         ("helm", helm(), "KUBECONFIG", administrator),
         (CRICTL, directory().join(CRICTL), "CRI_CONFIG_FILE", &configuration),
     ] {
-        // `cargo xtask cluster` does not install Helm, and with `--prebuilt` no crictl. Those of the machine can then be
-        // used.
+        // `cargo xtask cluster` does not install Helm, and with `--prebuilt` no crictl. Those of the machine
+        // can then be used.
         if !program.exists() {
             continue;
         }
@@ -160,8 +163,8 @@ pub fn are_built() -> bool {
 
 /// Builds the programs, unless they are built already. `report` receives messages about the progress.
 ///
-/// Only one process builds at a time, and others wait for it. The programs are moved to [`directory`] in one step, so
-/// an interrupted build leaves no incomplete directory.
+/// Only one process builds at a time, and others wait for it. The programs are moved to [`directory`] in one
+/// step, so an interrupted build leaves no incomplete directory.
 ///
 /// # Errors
 ///

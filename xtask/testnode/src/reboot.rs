@@ -1,4 +1,5 @@
-//! Simulates a reboot of a node with containerd. The control plane continues, as if it ran on another machine.
+//! Simulates a reboot of a node with containerd. The control plane continues, as if it ran on another
+//! machine.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -17,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(20);
 
 impl TestNode {
-    /// Kills pods-api, the kubelet, containerd and all containers, as a power failure does, and gives the node a new boot
-    /// ID. To boot it, call [`TestNode::start_component`] for the three.
+    /// Kills pods-api, the kubelet, containerd and all containers, as a power failure does, and gives the
+    /// node a new boot ID. To boot it, call [`TestNode::start_component`] for the three.
     ///
     /// # Errors
     ///
@@ -29,7 +30,8 @@ impl TestNode {
         }
         self.kill_containers()?;
         for directory in VOLATILE.map(|directory| self.path(directory)) {
-            // This process is outside the node's mount namespace, so a removal also detaches what is mounted there.
+            // This process is outside the node's mount namespace, so a removal also detaches what is mounted
+            // there.
             for entry in fs::read_dir(&directory).map_err(NodeError::at("reading", &directory))?.flatten() {
                 let path = entry.path();
                 let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };

@@ -3,8 +3,9 @@
 use std::fs::File;
 use std::io::{self, Write as _};
 
-/// The variable that names a file, to which each test that cannot run appends a line: the ID of its process, a space,
-/// and the reason. The test runner hides the output of such a test, so `cargo xtask test` reads this file.
+/// The variable that names a file, to which each test that cannot run appends a line: the ID of its process,
+/// a space, and the reason. The test runner hides the output of such a test, so `cargo xtask test` reads this
+/// file.
 pub const SKIPPED_TESTS: &str = "XTASK_SKIPPED_TESTS";
 
 /// Reports that the calling test cannot run on this machine.

@@ -1,7 +1,7 @@
 //! The names that keep the nodes of one machine apart.
 //!
-//! A kubelet kills all processes below its cgroup `kubepods` that it does not know. So each numbered node has a
-//! `cgroupRoot` of its own. Only the main node has `kubepods` at the root, like a normal node.
+//! A kubelet kills all processes below its cgroup `kubepods` that it does not know. So each numbered node has
+//! a `cgroupRoot` of its own. Only the main node has `kubepods` at the root, like a normal node.
 
 use std::path::{Path, PathBuf};
 

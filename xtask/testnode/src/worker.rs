@@ -17,8 +17,8 @@ const ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 const SUBNET: &str = "10.246.0.0/16";
 
 impl TestNode {
-    /// Starts a second node, and waits until it can run pods. A cluster can have one. It is in a container if the first one
-    /// is.
+    /// Starts a second node, and waits until it can run pods. A cluster can have one. It is in a container if
+    /// the first one is.
     ///
     /// # Errors
     ///
@@ -55,8 +55,9 @@ impl TestNode {
         Ok(worker)
     }
 
-    /// Prepares for a virtual machine as the second node, with the address 192.0.2.2 and the pods 10.246.0.0/16. Creates
-    /// the tap device `worker0`, and writes the machine's credentials below `directory/root`.
+    /// Prepares for a virtual machine as the second node, with the address 192.0.2.2 and the pods
+    /// 10.246.0.0/16. Creates the tap device `worker0`, and writes the machine's credentials below
+    /// `directory/root`.
     ///
     /// # Errors
     ///

@@ -47,7 +47,8 @@ pub(super) fn measure(
     let pods_bytes: usize = list_pods(&server.target)?.iter().map(|pod| pod.len()).sum();
     dense.notes.push(format!("after the jobs, {} pods of {} in all", dense.pods, bytes(pods_bytes as f64)));
     let call_costs = runtime_calls::costs(&dense.node)?;
-    // After its start, the server lists the kubelet's pods more often. It reads pods from the runtime again after ten lists.
+    // After its start, the server lists the kubelet's pods more often. It reads pods from the runtime again
+    // after ten lists.
     setup.step("waiting until the server is at rest")?;
     dense.setup.wait(dense.period * if setup.is_quick { 1 } else { 10 } + dense.period / 6)?;
     let kubelet = target(&dense.node, KUBELET_SOCKET)?.pid;
@@ -131,7 +132,8 @@ impl Footprint<'_, '_> {
         Ok(())
     }
 
-    /// The server returns free memory only every ten seconds, so an earlier look would get a random part of it.
+    /// The server returns free memory only every ten seconds, so an earlier look would get a random part of
+    /// it.
     fn measure_memory(&mut self) -> anyhow::Result<()> {
         self.dense.setup.wait(self.dense.period)?;
         let Memory { resident, heap, peak } = self.server.memory()?;

@@ -1,4 +1,5 @@
-//! Runs short jobs at a fixed rate, and measures their cost. A job is a pod that runs for a second, and is then deleted.
+//! Runs short jobs at a fixed rate, and measures their cost. A job is a pod that runs for a second, and is
+//! then deleted.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -16,8 +17,8 @@ use crate::setup::STEP;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// A job is deleted so many intervals after its creation, or else when it has ended. With this margin, each measurement
-/// takes the same time, so each includes the same cost at rest.
+/// A job is deleted so many intervals after its creation, or else when it has ended. With this margin, each
+/// measurement takes the same time, so each includes the same cost at rest.
 const LIFE_INTERVALS: u16 = 3;
 
 /// containerd has a directory here for each pod sandbox.
@@ -48,8 +49,8 @@ pub(super) fn measure(
     node.setup.step(&format!("{row}: at rest"))?;
     let runtime = pid(&node.node, Component::Containerd)?;
     let server = server.map(|name| node.start_server(name, &[])).transpose()?;
-    // After its start, a server reads its sources more often. The wait counts from the garbage collection, so that the
-    // server's start does not delay the series.
+    // After its start, a server reads its sources more often. The wait counts from the garbage collection, so
+    // that the server's start does not delay the series.
     node.setup.wait_until(start + node.period / 3 + node.period)?;
 
     let read_server = || {
@@ -102,8 +103,9 @@ pub(super) fn measure(
 
 /// Returns right after the kubelet's next garbage collection.
 ///
-/// Once a minute, the kubelet removes the sandboxes of deleted pods, which is a large part of a job's cost in containerd.
-/// If each series begins after a garbage collection, all include about the same number of these removals.
+/// Once a minute, the kubelet removes the sandboxes of deleted pods, which is a large part of a job's cost in
+/// containerd. If each series begins after a garbage collection, all include about the same number of these
+/// removals.
 fn wait_for_garbage_collection(node: &DenseNode<'_>) -> anyhow::Result<()> {
     node.setup.step("waiting for the kubelet's garbage collection")?;
     // A garbage collection is only visible if it has something to remove.

@@ -1,9 +1,9 @@
-//! Measures what pods-api costs a Kubernetes node with many running pods, on which one client watches the containers. The work
-//! that it causes in containerd, the kubelet and the disk counts, too.
+//! Measures what pods-api costs a Kubernetes node with many running pods, on which one client watches the
+//! containers. The work that it causes in containerd, the kubelet and the disk counts, too.
 //!
-//! The same [`jobs`] run with a tenth of the pods, with the 110 of a default node, and then with all of them: in turn
-//! without a server and with pods-api. Single calls go to servers that start after all pods. The [`footprint`] follows,
-//! because its changes keep the kubelet busy for a while. The [`outage`] comes last.
+//! The same [`jobs`] run with a tenth of the pods, with the 110 of a default node, and then with all of them:
+//! in turn without a server and with pods-api. Single calls go to servers that start after all pods. The
+//! [`footprint`] follows, because its changes keep the kubelet busy for a while. The [`outage`] comes last.
 
 mod footprint;
 mod jobs;
@@ -183,8 +183,8 @@ impl DenseNode<'_> {
         self.ratios.add(row, RATIO, Unit::Factor, ratio);
     }
 
-    /// Starts a server without saved state. Each round uses the same job names, so [`saved_age`] would otherwise
-    /// count a new job as already saved.
+    /// Starts a server without saved state. Each round uses the same job names, so [`saved_age`] would
+    /// otherwise count a new job as already saved.
     fn start_server(&self, name: &'static str, arguments: &[&str]) -> anyhow::Result<RunningServer> {
         let state = self.node.path(server::state_directory(name));
         if state.exists() {

@@ -1,7 +1,8 @@
 //! Measures the probes of a server that does not see the kubelet's socket, while the API server is stopped.
 //!
-//! Pods with a readiness probe replace the running ones, so that probes are in no other figure of the kubelet. What they
-//! add to its CPU time at rest is the cost of its probes. The cost of ours is all CPU time of the server.
+//! Pods with a readiness probe replace the running ones, so that probes are in no other figure of the
+//! kubelet. What they add to its CPU time at rest is the cost of its probes. The cost of ours is all CPU time
+//! of the server.
 
 use std::collections::HashMap;
 use std::fs;

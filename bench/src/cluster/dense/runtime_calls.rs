@@ -1,5 +1,5 @@
-//! Measures what pods-api adds to containerd at rest, as the number of its calls times the cost of each. containerd's own
-//! work varies by more than that, so the difference between two periods would be noise.
+//! Measures what pods-api adds to containerd at rest, as the number of its calls times the cost of each.
+//! containerd's own work varies by more than that, so the difference between two periods would be noise.
 
 use std::time::{Duration, Instant};
 
@@ -35,8 +35,8 @@ impl RuntimeCalls {
     }
 }
 
-/// Makes the server's calls many times. Returns containerd's CPU time for a list, and for a read. Both include its other work
-/// meanwhile, so they are upper limits.
+/// Makes the server's calls many times. Returns containerd's CPU time for a list, and for a read. Both
+/// include its other work meanwhile, so they are upper limits.
 pub(super) fn costs(node: &TestNode) -> anyhow::Result<[Duration; 2]> {
     let containerd = pid(node, Component::Containerd)?;
     let socket = format!("unix://{}", node.path("/run/containerd/containerd.sock").display());

@@ -1,4 +1,5 @@
-//! Measures how old the saved pods of a server get. It searches the files for names, so it works for every release.
+//! Measures how old the saved pods of a server get. It searches the files for names, so it works for every
+//! release.
 
 use std::collections::HashMap;
 use std::fs;
@@ -15,8 +16,8 @@ pub(super) struct CreatedPod {
     pub(super) at: Instant,
 }
 
-/// Returns the longest time from the creation of a pod until the state directory had that pod or a later one. Ends when
-/// the channel closes.
+/// Returns the longest time from the creation of a pod until the state directory had that pod or a later one.
+/// Ends when the channel closes.
 pub(super) fn longest_unsaved(directory: &Path, created: &Receiver<CreatedPod>) -> Duration {
     let mut unsaved = Vec::new();
     let mut longest = Duration::ZERO;

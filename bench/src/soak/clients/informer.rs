@@ -41,7 +41,8 @@ impl Informer {
                     unread.drain(..=end);
                     let pod = PodState::read(&event["object"]);
                     match event["type"].as_str() {
-                        // This API shows one pod of a name, so an older one can return when a newer one has left.
+                        // This API shows one pod of a name, so an older one can return when a newer one has
+                        // left.
                         Some("ADDED" | "MODIFIED") => {
                             client.put(pod);
                         }

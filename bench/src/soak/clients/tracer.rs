@@ -1,4 +1,5 @@
-//! Follows the containers with the cache of the client library, and compares it with the API server and `/proc`.
+//! Follows the containers with the cache of the client library, and compares it with the API server and
+//! `/proc`.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -19,7 +20,8 @@ impl Tracer {
         Self(ContainerCache::start(Options::default().socket(socket)))
     }
 
-    /// Fails unless exactly the running containers of these pods have a process in the cache, apart from sandboxes.
+    /// Fails unless exactly the running containers of these pods have a process in the cache, apart from
+    /// sandboxes.
     pub(super) fn check(&self, expected: &PodStates) -> anyhow::Result<()> {
         if let Some(error) = self.0.stale() {
             bail!("its cache is stale: {error}");

@@ -17,8 +17,8 @@ pub enum ContainerChange {
     Removed(Arc<Container>),
 }
 
-/// The changes of a [`ContainerCache`], which can be ahead of them. A slow reader skips states that are over, and
-/// containers that have come and gone in the meantime.
+/// The changes of a [`ContainerCache`], which can be ahead of them. A slow reader skips states that are over,
+/// and containers that have come and gone in the meantime.
 #[derive(Debug)]
 #[must_use]
 pub struct ContainerChanges {
@@ -28,8 +28,8 @@ pub struct ContainerChanges {
 
 #[derive(Debug, Default)]
 pub(super) struct ContainerQueue {
-    /// By whether the state has a process, and by ID. Those without one come first, because another container can have
-    /// their keys by now.
+    /// By whether the state has a process, and by ID. Those without one come first, because another container
+    /// can have their keys by now.
     waiting: BTreeMap<(bool, String), StoredContainer>,
     /// The containers that the reader has got, until their removal.
     known: HashSet<String>,
@@ -53,7 +53,8 @@ impl ContainerChanges {
     ///
     /// # Errors
     ///
-    /// Returns each [refusal](Error::is_refusal). If a later attempt of the cache succeeds, the changes continue.
+    /// Returns each [refusal](Error::is_refusal). If a later attempt of the cache succeeds, the changes
+    /// continue.
     pub async fn recv(&mut self) -> Result<ContainerChange, Error> {
         loop {
             if let Some(change) = self.try_recv() {

@@ -10,14 +10,16 @@ use super::origin::{RECHECK_INTERVAL, wait_for_change};
 use super::resolver::Answer;
 use super::{ContainerCache, Origin};
 
-/// How long after the first event of an unknown cgroup its events are held. That outlasts a restart of the server.
+/// How long after the first event of an unknown cgroup its events are held. That outlasts a restart of the
+/// server.
 pub(super) const HOLD_TIME: Duration = Duration::from_secs(5);
 pub(super) const MAX_HELD: usize = 16_384;
 
 /// Gives each event of a tracer its [`Origin`], and never waits for the server.
 ///
-/// An event of a known cgroup is ready at once. The queue holds the others until their cgroup is known, but at most 16,384
-/// events, and for five seconds. After that, they are ready with [`Origin::Unknown`]. The events of one cgroup stay in order.
+/// An event of a known cgroup is ready at once. The queue holds the others until their cgroup is known, but
+/// at most 16,384 events, and for five seconds. After that, they are ready with [`Origin::Unknown`]. The
+/// events of one cgroup stay in order.
 ///
 /// ```no_run
 /// use pods_api_client::{ContainerCache, EventQueue, Origin, PodExt as _};
@@ -85,8 +87,8 @@ impl<E> EventQueue<E> {
         }
     }
 
-    /// Returns all events, for a tracer that ends. Waits for the origins of the held ones, for five seconds at most. This is
-    /// cancel safe.
+    /// Returns all events, for a tracer that ends. Waits for the origins of the held ones, for five seconds
+    /// at most. This is cancel safe.
     pub async fn drain(&mut self) -> Vec<(E, Origin)> {
         while !self.held.is_empty() {
             wait_for_change(&mut self.changed.clone(), self.next_check).await;

@@ -26,25 +26,26 @@ pub enum Origin {
     Pod(ContainerMatch),
     /// The server has seen the cgroup outside of all pods that the agent may see.
     Host,
-    /// The server has not answered yet, or cannot know: the cgroup may have been removed before the server saw it. Do not
-    /// count such an event as one of the host.
+    /// The server has not answered yet, or cannot know: the cgroup may have been removed before the server
+    /// saw it. Do not count such an event as one of the host.
     Unknown,
 }
 
 impl ContainerCache {
-    /// Finds the container of an event by its cgroup ID, and never waits. If the cache lacks the cgroup, it asks the server
-    /// in the background, and a later call has the answer. An [`EventQueue`](crate::EventQueue) holds events for that time.
+    /// Finds the container of an event by its cgroup ID, and never waits. If the cache lacks the cgroup, it
+    /// asks the server in the background, and a later call has the answer. An
+    /// [`EventQueue`](crate::EventQueue) holds events for that time.
     ///
     /// The first events of a new container can come before its name.
     pub fn origin(&self, cgroup_id: u64) -> Origin {
         self.answer_for(cgroup_id).origin
     }
 
-    /// Like [`origin`](Self::origin), but waits for the answer, and for the name of a new container. Returns `None` for a cgroup
-    /// of the host.
+    /// Like [`origin`](Self::origin), but waits for the answer, and for the name of a new container. Returns
+    /// `None` for a cgroup of the host.
     ///
-    /// It returns within two seconds, whatever the server does, and waits only once for each cgroup. The events behind this
-    /// one wait, too, so a tracer prefers an [`EventQueue`](crate::EventQueue).
+    /// It returns within two seconds, whatever the server does, and waits only once for each cgroup. The
+    /// events behind this one wait, too, so a tracer prefers an [`EventQueue`](crate::EventQueue).
     ///
     /// # Errors
     ///

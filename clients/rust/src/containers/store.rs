@@ -138,8 +138,8 @@ impl ContainerStore {
         ids.filter_map(|id| Some(&self.ids.get(id)?.container))
     }
 
-    /// When a container has appeared. `None` if it is removed, or if it is the first of its pod and so may be the sandbox,
-    /// which the runtime reports only after it has started.
+    /// When a container has appeared. `None` if it is removed, or if it is the first of its pod and so may be
+    /// the sandbox, which the runtime reports only after it has started.
     pub(super) fn appeared_after_sandbox(&self, container: &Container) -> Option<Instant> {
         let is_later = self.of_pod(&container.pod_uid).any(|other| other.cgroup_ids < container.cgroup_ids);
         self.pods.get(&container.pod_uid)?.get(&container.id).copied().filter(|_| is_later)
@@ -157,7 +157,8 @@ impl ContainerStore {
         (id == prefix || (prefix.len() >= SHORT_ID && found.next().is_none())).then_some(first)
     }
 
-    /// Returns a container in a namespace, and whether others of its pod can be in it. `None` if several pods are.
+    /// Returns a container in a namespace, and whether others of its pod can be in it. `None` if several pods
+    /// are.
     pub(super) fn by_namespace(&self, kind: NamespaceKind, inode: u64) -> Option<(&StoredContainer, bool)> {
         let (first, others) = self.namespaces.get(&(kind, inode))?.split_first()?;
         // A new container joins the namespaces of its sandbox before the server has read them.

@@ -1,9 +1,9 @@
 //! The open calls of one connection.
 //!
-//! ListPods, GetPod and most lookups are answered as soon as their request is complete. Watches and tower calls stay
-//! open, and send messages when there are new ones. A *tower call* is a call of a tower service: health, reflection or
-//! podsapi.v1. All work uses the caller's budget. If the client has reset a stream, nothing is sent on it, and the
-//! stream's `Reset` event ends the call.
+//! ListPods, GetPod and most lookups are answered as soon as their request is complete. Watches and tower
+//! calls stay open, and send messages when there are new ones. A *tower call* is a call of a tower service:
+//! health, reflection or podsapi.v1. All work uses the caller's budget. If the client has reset a stream,
+//! nothing is sent on it, and the stream's `Reset` event ends the call.
 
 mod answer;
 mod state;
@@ -35,13 +35,15 @@ use state::CallState;
 
 /// The open calls of one connection.
 ///
-/// The fields that an event needs are side by side in memory, as in [`GrpcConnection`](super::GrpcConnection).
+/// The fields that an event needs are side by side in memory, as in
+/// [`GrpcConnection`](super::GrpcConnection).
 #[repr(C)]
 pub(super) struct Calls {
     /// Wakes the connection's worker.
     waker: Waker,
-    /// When the worker last read from the connection. It reads again only after it has handled all requests, so the
-    /// duration of a call starts here, and includes the wait for its turn. The worker has read the clock anyway.
+    /// When the worker last read from the connection. It reads again only after it has handled all requests,
+    /// so the duration of a call starts here, and includes the wait for its turn. The worker has read the
+    /// clock anyway.
     pub(super) received_at: Instant,
     last_mask: LastMask,
     heads: ResponseHeads,

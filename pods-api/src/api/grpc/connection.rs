@@ -1,8 +1,8 @@
 //! One client connection: joins the HTTP/2 state machine with the client's calls.
 //!
-//! Runs on the connection's worker thread. The connection admits or rejects a call when its header section arrives,
-//! before it stores any of the message. [`Calls`] serves the calls. When the caller's budget is spent, the rest of the
-//! work waits for the next turn of the connection.
+//! Runs on the connection's worker thread. The connection admits or rejects a call when its header section
+//! arrives, before it stores any of the message. [`Calls`] serves the calls. When the caller's budget is
+//! spent, the rest of the work waits for the next turn of the connection.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -25,9 +25,9 @@ use crate::service::{Caller, ConnectionShare};
 
 /// The state machine of one connection.
 ///
-/// The fields that an event of a watch needs are side by side, here and in the structs inside, which `repr(C)` ensures.
-/// The worker serves hundreds of other connections between two events, so the processor's caches no longer contain this
-/// one. Loading its memory takes most of the server's time for an event.
+/// The fields that an event of a watch needs are side by side, here and in the structs inside, which
+/// `repr(C)` ensures. The worker serves hundreds of other connections between two events, so the processor's
+/// caches no longer contain this one. Loading its memory takes most of the server's time for an event.
 #[repr(C)]
 pub struct GrpcConnection {
     server: Arc<GrpcServer>,
@@ -43,8 +43,8 @@ pub struct GrpcConnection {
 }
 
 impl GrpcConnection {
-    /// Starts a connection of `caller`. If the caller has too many connections, this one rejects all calls with the
-    /// reason. If the caller also has too many rejected connections, this one closes at once.
+    /// Starts a connection of `caller`. If the caller has too many connections, this one rejects all calls
+    /// with the reason. If the caller also has too many rejected connections, this one closes at once.
     pub(super) fn new(server: Arc<GrpcServer>, caller: Caller, waker: Waker, now: Instant) -> Self {
         let share = server.service.open_connection(&caller);
         let caller = Arc::new(caller);
@@ -100,7 +100,8 @@ impl GrpcConnection {
     fn start_call(&mut self, stream: StreamId, head: &RequestHead, budget: &mut WorkBudget, now: Instant) {
         let was_rejected = self.share.is_rejected();
         self.server.service.update_connection(&self.caller, &mut self.share);
-        // A connection beyond the caller's share closes after its first request, even if that is not a valid call.
+        // A connection beyond the caller's share closes after its first request, even if that is not a valid
+        // call.
         if was_rejected || self.share.is_rejected() {
             self.http2.shutdown(now);
         }
@@ -199,7 +200,8 @@ impl Protocol for GrpcConnection {
         }
         self.take_events(budget, now);
         self.calls.pump_ready(&mut self.http2, budget);
-        // New requests can use up the budget of every turn. If open calls still wait, the next turn begins with them.
+        // New requests can use up the budget of every turn. If open calls still wait, the next turn begins
+        // with them.
         self.serves_calls_first = !self.serves_calls_first && self.calls.are_ready();
 
         if let Some(out) = out {

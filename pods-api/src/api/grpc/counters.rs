@@ -1,6 +1,7 @@
 //! Counts the calls that have ended, by service, method and status, and records their durations.
 //!
-//! The workers write to a fixed table of atomics, which a scrape reads. Counting a call is one relaxed addition.
+//! The workers write to a fixed table of atomics, which a scrape reads. Counting a call is one relaxed
+//! addition.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -103,15 +104,16 @@ pub struct RequestCounters {
 }
 
 impl RequestCounters {
-    /// Counts a call at its end. Calls that the access policy refuses are not requests, so they are not counted here,
-    /// even if only their message showed that they must be refused.
+    /// Counts a call at its end. Calls that the access policy refuses are not requests, so they are not
+    /// counted here, even if only their message showed that they must be refused.
     pub(super) fn count(&self, api: Api, method: Method, code: Code) {
         if code != Code::PermissionDenied {
             self.ended[api as usize][method as usize][code as usize].fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Counts a call that ends now, and records the time since the worker read its request, unless it is a watch.
+    /// Counts a call that ends now, and records the time since the worker read its request, unless it is a
+    /// watch.
     pub(super) fn count_timed(&self, api: Api, method: Method, code: Code, received_at: Instant) {
         self.count(api, method, code);
         if code != Code::PermissionDenied && method != Method::Watch {

@@ -9,14 +9,15 @@ use crate::net::http2::StreamId;
 /// Below this number of entries, a search for stale ones costs more than it saves.
 const SWEEP_FROM: usize = 64;
 
-/// The deadline and the stream of each call, soonest first. The entry of a call that has ended earlier is stale. It is
-/// removed at its deadline, or with all other stale entries when there are many more entries than open calls.
+/// The deadline and the stream of each call, soonest first. The entry of a call that has ended earlier is
+/// stale. It is removed at its deadline, or with all other stale entries when there are many more entries
+/// than open calls.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines(BinaryHeap<Reverse<(Instant, StreamId)>>);
 
 impl Deadlines {
-    /// Adds a call's deadline. `open` is the number of open calls. `is_current` says whether the entry of a stream is
-    /// still needed.
+    /// Adds a call's deadline. `open` is the number of open calls. `is_current` says whether the entry of a
+    /// stream is still needed.
     pub(super) fn push(
         &mut self,
         deadline: Instant,

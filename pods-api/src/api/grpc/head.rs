@@ -19,7 +19,8 @@ const KNOWN_NAMES: &str = "use x-pods-api-namespace, x-pods-api-labels, x-pods-a
 pub(super) enum Route {
     /// The worker. It passes a lookup on to its tower service if it cannot answer at once.
     Worker(Api, Method),
-    /// A tower service: podsapi.v1.Node with its method, or `None` for an unknown method, health and reflection.
+    /// A tower service: podsapi.v1.Node with its method, or `None` for an unknown method, health and
+    /// reflection.
     Tower(Option<Method>),
 }
 

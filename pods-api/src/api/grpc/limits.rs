@@ -12,22 +12,23 @@ const MAX_HEADER_BYTES: usize = 16 << 10;
 /// The memory that an incomplete request can need for its metadata and its message.
 pub(super) const REQUEST_BYTES: usize = MAX_REQUEST_BYTES + MAX_HEADER_BYTES;
 
-/// The memory that a call of a tower service can need on the control thread: for its tasks, its queued messages, and an
-/// answer of a few hundred kilobytes.
+/// The memory that a call of a tower service can need on the control thread: for its tasks, its queued
+/// messages, and an answer of a few hundred kilobytes.
 pub(super) const TOWER_CALL_BYTES: usize = 512 << 10;
 
-/// The same for Lookup and WhoAmI, whose requests are one small message. Lookup counts its answer when it has one.
+/// The same for Lookup and WhoAmI, whose requests are one small message. Lookup counts its answer when it has
+/// one.
 pub(super) const SMALL_CALL_BYTES: usize = 32 << 10;
 
 /// What handling an HTTP/2 event costs, in the unit of [`WorkBudget`](crate::net::transport::WorkBudget).
 pub(super) const EVENT_COST: usize = 512;
 
-/// What each byte of a request's header section costs. Parsing field masks and selectors takes the most time, and HPACK
-/// lets a client send a long one again with a single byte.
+/// What each byte of a request's header section costs. Parsing field masks and selectors takes the most time,
+/// and HPACK lets a client send a long one again with a single byte.
 pub(super) const HEADER_BYTE_COST: usize = 16;
 
-/// What rejecting a call costs. With the connection's turn, it takes 8 µs. A caller beyond its share can cause
-/// rejections on hundreds of connections, and other callers wait meanwhile.
+/// What rejecting a call costs. With the connection's turn, it takes 8 µs. A caller beyond its share can
+/// cause rejections on hundreds of connections, and other callers wait meanwhile.
 pub(super) const REJECTION_COST: usize = 24 * 1024;
 
 /// What passing a lookup to its tower service costs.
@@ -50,8 +51,8 @@ pub(super) static HTTP2_CONFIG: LazyLock<Arc<Http2Config>> = LazyLock::new(|| {
     })
 });
 
-/// The HTTP/2 configuration of a connection beyond its caller's share. The connection stays open only until the client
-/// has read the reason.
+/// The HTTP/2 configuration of a connection beyond its caller's share. The connection stays open only until
+/// the client has read the reason.
 pub(super) static REJECTED_HTTP2_CONFIG: LazyLock<Arc<Http2Config>> = LazyLock::new(|| {
     let idle_timeout = Some(Duration::from_secs(5));
     Arc::new(Http2Config { max_concurrent_streams: 16, idle_timeout, ..Http2Config::clone(&HTTP2_CONFIG) })

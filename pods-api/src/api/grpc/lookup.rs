@@ -1,7 +1,8 @@
 //! `Lookup`: translates its request and its response, and answers most calls.
 //!
-//! The worker answers a lookup if the result is final. The service [`NodeService`](super::node::NodeService) on the control
-//! thread continues the others: those that can wait, invalid ones, and those for a process that only `/proc` shows.
+//! The worker answers a lookup if the result is final. The service [`NodeService`](super::node::NodeService)
+//! on the control thread continues the others: those that can wait, invalid ones, and those for a process
+//! that only `/proc` shows.
 
 use std::net::IpAddr;
 use std::time::Duration;

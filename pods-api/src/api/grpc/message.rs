@@ -1,4 +1,5 @@
-//! Reads `Length-Prefixed-Message`s: a compressed flag (1 byte), the length (4 bytes, big endian), and the message.
+//! Reads `Length-Prefixed-Message`s: a compressed flag (1 byte), the length (4 bytes, big endian), and the
+//! message.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use tonic::Code;
@@ -18,8 +19,8 @@ pub(super) struct MessageReader {
 }
 
 impl MessageReader {
-    /// Appends received bytes. This copies them, which [`whole_message`] avoids for a message that arrives in one
-    /// piece.
+    /// Appends received bytes. This copies them, which [`whole_message`] avoids for a message that arrives in
+    /// one piece.
     pub(super) fn push(&mut self, data: &[u8]) {
         self.buffer.extend_from_slice(data);
     }
@@ -35,8 +36,8 @@ impl MessageReader {
     /// Returns the next message with its prefix. `None` if it is incomplete.
     ///
     /// # Errors
-    /// INTERNAL for a compressed message, because the request names no encoding, and RESOURCE_EXHAUSTED for one that is
-    /// longer than [`MAX_REQUEST_BYTES`].
+    /// INTERNAL for a compressed message, because the request names no encoding, and RESOURCE_EXHAUSTED for
+    /// one that is longer than [`MAX_REQUEST_BYTES`].
     pub(super) fn next_framed(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let length = message_length(*prefix)?;
@@ -53,8 +54,8 @@ impl MessageReader {
     }
 }
 
-/// Returns the message of a unary request if `data` contains exactly this message. This is the common case, and needs
-/// no copy.
+/// Returns the message of a unary request if `data` contains exactly this message. This is the common case,
+/// and needs no copy.
 ///
 /// # Errors
 /// As [`MessageReader::next`].

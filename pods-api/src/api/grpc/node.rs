@@ -23,8 +23,9 @@ use crate::pod::Snapshot;
 use crate::service::{Caller, Lookups, Refusal, Service};
 use crate::watch::{Contract, WatcherInfo};
 
-/// The longest field mask, selector and path in a Watchers response, in bytes. Longer ones are shortened: a caller can
-/// have a thousand watches with 16 KiB of options each, and the response must fit into a message of 4 MiB.
+/// The longest field mask, selector and path in a Watchers response, in bytes. Longer ones are shortened: a
+/// caller can have a thousand watches with 16 KiB of options each, and the response must fit into a message
+/// of 4 MiB.
 const MAX_TEXT_BYTES: usize = 256;
 
 /// The service `podsapi.v1.Node`.

@@ -6,8 +6,8 @@ use crate::pod::{Namespace, Revision, Selector};
 use crate::service::{PodReader, Selection, VisibleFields};
 use crate::wire::Mask;
 
-/// The last mask that a connection has received, as sent and parsed. Agents send the same mask with every call, and
-/// parsing it takes longer than a GetPod.
+/// The last mask that a connection has received, as sent and parsed. Agents send the same mask with every
+/// call, and parsing it takes longer than a GetPod.
 #[derive(Debug, Default)]
 pub(super) struct LastMask(Option<(MaskEncoding, Box<[u8]>, VisibleFields)>);
 
@@ -19,8 +19,8 @@ enum MaskEncoding {
 }
 
 impl Metadata {
-    /// Returns the fields that the call requests and its caller may see. `last` and `reader` must belong to the same
-    /// connection.
+    /// Returns the fields that the call requests and its caller may see. `last` and `reader` must belong to
+    /// the same connection.
     pub(super) fn fields(&self, reader: PodReader<'_>, last: &mut LastMask) -> Result<VisibleFields, Status> {
         if let Some(reason) = &self.invalid {
             return Err(Status::invalid_argument(&**reason));
@@ -46,7 +46,8 @@ impl Metadata {
         Ok(reader.selection(self.selector()?)?)
     }
 
-    /// Refuses selectors in a call for one pod, so that a client does not receive a pod that it has not selected.
+    /// Refuses selectors in a call for one pod, so that a client does not receive a pod that it has not
+    /// selected.
     pub(super) fn refuse_selectors(&self) -> Result<(), Status> {
         let selectors = [("x-pods-api-namespace", &self.namespace), ("x-pods-api-labels", &self.labels)];
         let Some((name, _)) = selectors.iter().find(|(_, value)| value.is_some()) else { return Ok(()) };

@@ -13,7 +13,8 @@ use crate::service::{PodReader, WatchRequest};
 use crate::watch::{Contract, Watcher};
 use crate::wire::varint::Fields;
 
-/// A response: the parts of one gRPC message, including its prefix, and the revision for the initial metadata.
+/// A response: the parts of one gRPC message, including its prefix, and the revision for the initial
+/// metadata.
 pub(super) struct PodsResponse {
     pub(super) revision: Option<Revision>,
     pub(super) parts: smallvec::SmallVec<[Bytes; 4]>,

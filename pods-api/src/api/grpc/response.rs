@@ -1,4 +1,5 @@
-//! Sends responses. If the client has reset the stream, nothing is sent, and the stream's `Reset` event ends the call.
+//! Sends responses. If the client has reset the stream, nothing is sent, and the stream's `Reset` event ends
+//! the call.
 
 use std::sync::LazyLock;
 
@@ -22,7 +23,8 @@ static OK_HEAD: LazyLock<FieldBlock> = LazyLock::new(|| FieldBlock::forever(&HEA
 pub(super) static OK_TRAILERS: LazyLock<FieldBlock> =
     LazyLock::new(|| FieldBlock::forever(&[("grpc-status", "0")]));
 
-/// Sends the heads of successful responses. Keeps the last one with a revision, which changes only with the pods.
+/// Sends the heads of successful responses. Keeps the last one with a revision, which changes only with the
+/// pods.
 #[derive(Debug, Default)]
 pub(super) struct ResponseHeads(Option<(Revision, FieldBlock)>);
 

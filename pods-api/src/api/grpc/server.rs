@@ -32,8 +32,8 @@ pub struct GrpcServer {
 }
 
 impl GrpcServer {
-    /// Creates a server for the Pods services and podsapi.v1.Node. `others` are further services, such as health and
-    /// reflection. Except for the Pods services, all of them run on `runtime`.
+    /// Creates a server for the Pods services and podsapi.v1.Node. `others` are further services, such as
+    /// health and reflection. Except for the Pods services, all of them run on `runtime`.
     #[must_use]
     pub fn new(service: Arc<Service>, others: Routes, runtime: tokio::runtime::Handle) -> Arc<Self> {
         let ending = CancellationToken::new();

@@ -90,11 +90,12 @@ impl From<Refusal> for Status {
     }
 }
 
-/// Longer messages are truncated, because clients reject header sections of more than 8 KiB. A message can quote a
-/// request, and percent-encoding can triple its length.
+/// Longer messages are truncated, because clients reject header sections of more than 8 KiB. A message can
+/// quote a request, and percent-encoding can triple its length.
 const MAX_MESSAGE_BYTES: usize = 2048;
 
-/// Characters that `grpc-message` must encode in addition to those outside ASCII (gRPC over HTTP/2, "Responses").
+/// Characters that `grpc-message` must encode in addition to those outside ASCII (gRPC over HTTP/2,
+/// "Responses").
 const ENCODED_IN_MESSAGE: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Senders can omit the padding, and receivers must accept both forms (gRPC over HTTP/2, "Requests").

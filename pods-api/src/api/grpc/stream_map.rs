@@ -2,13 +2,15 @@
 
 use crate::net::http2::StreamId;
 
-/// A map from streams to values, without a search. HTTP/2 gives each open stream a slot, and reuses the slots of closed
-/// streams, so the slot is the index. Most connections have one call at a time, and its value is stored inline.
+/// A map from streams to values, without a search. HTTP/2 gives each open stream a slot, and reuses the slots
+/// of closed streams, so the slot is the index. Most connections have one call at a time, and its value is
+/// stored inline.
 ///
 /// The owner must remove the value of a stream before it inserts that of another stream in the same slot.
 pub(super) struct StreamMap<T> {
     first: Option<(StreamId, T)>,
-    /// The values of the other slots. Boxed, so that a client that has closed a thousand streams keeps little memory.
+    /// The values of the other slots. Boxed, so that a client that has closed a thousand streams keeps little
+    /// memory.
     others: Vec<Option<Box<(StreamId, T)>>>,
     len: usize,
 }

@@ -1,4 +1,5 @@
-//! A whole server without threads and sockets, and clients that send frames to it. For tests and fuzz targets.
+//! A whole server without threads and sockets, and clients that send frames to it. For tests and fuzz
+//! targets.
 
 #![allow(dead_code, unreachable_pub, reason = "fuzz targets use a part of it")]
 
@@ -28,8 +29,8 @@ use crate::pod::{ArcCell, ByteMeter, Now, PodStore, SourceId, StoreConfig, Store
 use crate::service::{RefusalLog, Service};
 use crate::watch::{Hub, Publisher};
 
-/// After so many changes, [`play`] creates a new server. The history evicts changes from 4,096 on, and frees them some
-/// time later, so that the memory in use is not known exactly.
+/// After so many changes, [`play`] creates a new server. The history evicts changes from 4,096 on, and frees
+/// them some time later, so that the memory in use is not known exactly.
 const MAX_CHANGES: u64 = 2048;
 
 /// How many pods a new server has.

@@ -1,8 +1,8 @@
 //! Runs generated tower services (health, reflection, podsapi.v1) for calls that arrive on a worker.
 //!
-//! The services are futures and run on the control thread's runtime. Requests and responses pass through bounded
-//! channels. The service wakes the worker before it waits, and after the last part of a response. Pods calls do not pass
-//! here.
+//! The services are futures and run on the control thread's runtime. Requests and responses pass through
+//! bounded channels. The service wakes the worker before it waits, and after the last part of a response.
+//! Pods calls do not pass here.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,8 +29,8 @@ use crate::access::Taken;
 use crate::service::{CallKind, Caller, Service};
 use crate::util::supervisor::isolated;
 
-/// How many request messages can wait for a service. The services take one small message, or answer each before they
-/// read the next. The call of a client that sends more ahead fails.
+/// How many request messages can wait for a service. The services take one small message, or answer each
+/// before they read the next. The call of a client that sends more ahead fails.
 const REQUEST_QUEUE: usize = 16;
 
 /// How many parts of a response can wait for the worker. When there are more, the service waits.
@@ -80,8 +80,8 @@ pub(super) struct TowerCall {
 }
 
 impl Tower {
-    /// Starts a call whose `head` has the path, the metadata and extensions the service needs. `waker` is woken
-    /// whenever [`TowerCall::next`] has something new.
+    /// Starts a call whose `head` has the path, the metadata and extensions the service needs. `waker` is
+    /// woken whenever [`TowerCall::next`] has something new.
     #[must_use]
     pub(super) fn call(
         &self,
@@ -117,12 +117,13 @@ impl Tower {
 }
 
 impl TowerCall {
-    /// Receives a part of the request. Passes only complete messages to the service, so that [`MessageReader`] limits
-    /// their size.
+    /// Receives a part of the request. Passes only complete messages to the service, so that
+    /// [`MessageReader`] limits their size.
     pub(super) fn receive(&mut self, data: &[u8], service: &Service, caller: &Caller) -> Result<(), Status> {
         self.reader.push(data);
         while let Some(message) = self.reader.next_framed()? {
-            // The first message belongs to the call, which has been admitted. Each further one counts as a call.
+            // The first message belongs to the call, which has been admitted. Each further one counts as a
+            // call.
             if self.has_message {
                 service.admit(caller, CallKind::Other)?;
             }
@@ -183,8 +184,8 @@ async fn respond(
     waker.wake();
 }
 
-/// Sends a response to the worker in parts. Wakes the worker before this function waits: for the next part, or for space
-/// in the queue. The caller wakes it after the last part.
+/// Sends a response to the worker in parts. Wakes the worker before this function waits: for the next part,
+/// or for space in the queue. The caller wakes it after the last part.
 async fn forward(
     response: http::Response<tonic::body::Body>,
     parts: &mpsc::Sender<ResponsePart>,

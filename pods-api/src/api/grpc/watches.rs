@@ -16,8 +16,8 @@ use crate::net::http2::{self, StreamId};
 use crate::net::transport::WorkBudget;
 use crate::watch::{EndReason, Next, WakerId, Watcher};
 
-/// While more bytes than this wait for the client to read, the connection takes no further messages from the stream's
-/// watch or service. This bounds the memory for each stream.
+/// While more bytes than this wait for the client to read, the connection takes no further messages from the
+/// stream's watch or service. This bounds the memory for each stream.
 pub(super) const QUEUE_LOW_WATER: usize = 64 * 1024;
 
 /// One open watch. Until it is dropped, the hub wakes the connection's worker after each publication.

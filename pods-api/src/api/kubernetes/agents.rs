@@ -1,7 +1,7 @@
 //! What the TLS listener needs from the proxy, which serves the pods that have the label `pods-api/view`.
 //!
-//! The listener verifies the token of each request, and then offers the request to the proxy. The proxy is in a higher
-//! layer, so `app` passes it in as a trait object.
+//! The listener verifies the token of each request, and then offers the request to the proxy. The proxy is in
+//! a higher layer, so `app` passes it in as a trait object.
 
 use std::sync::Arc;
 
@@ -44,8 +44,9 @@ pub(crate) trait ServeAgents: std::fmt::Debug + Send + Sync {
         token: &'a ServiceAccountToken<'_>,
     ) -> BoxFuture<'a, Result<(), KubernetesStatus>>;
 
-    /// Reads what an earlier process has saved, and returns the work in the background. When `stop` completes, that work
-    /// ends all watches and saves a last time. The listener calls this before it accepts a connection.
+    /// Reads what an earlier process has saved, and returns the work in the background. When `stop`
+    /// completes, that work ends all watches and saves a last time. The listener calls this before it accepts
+    /// a connection.
     fn start(
         self: Arc<Self>,
         api: Arc<KubernetesApi>,

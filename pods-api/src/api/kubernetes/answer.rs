@@ -72,7 +72,8 @@ impl KubernetesApi {
         self.answer_with(None, caller, parsed, request, received_at)
     }
 
-    /// As [`KubernetesApi::answer`]. With `mirrors`, the caller is an agent, and gets pods as the API server has them.
+    /// As [`KubernetesApi::answer`]. With `mirrors`, the caller is an agent, and gets pods as the API server
+    /// has them.
     pub(crate) fn answer_with<B>(
         &self,
         mirrors: Option<&Arc<Mirrors>>,

@@ -29,7 +29,8 @@ const MAX_HEAD_BYTES: usize = 32 << 10;
 /// How long a connection can stay without a complete request. Clients close unused connections after 90 s.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long a connection beyond its caller's share, or without an access rule, can stay without a complete request.
+/// How long a connection beyond its caller's share, or without an access rule, can stay without a complete
+/// request.
 const REJECTED_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long after its start a connection can still send its first request to a server that stops.
@@ -38,8 +39,8 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a client can read nothing of a response.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Serves a connection on which all requests have the same caller. If no rule admits the caller, or it has too many
-/// connections, answers only one request.
+/// Serves a connection on which all requests have the same caller. If no rule admits the caller, or it has
+/// too many connections, answers only one request.
 pub(super) async fn serve(
     api: Arc<KubernetesApi>,
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
@@ -69,8 +70,8 @@ pub(super) async fn serve(
 }
 
 /// Answers requests until the client closes the connection, the server stops, or a limit is reached. After a
-/// stop, answers the request that has arrived, or the first one of a new connection. `idle` limits the time without a
-/// complete request. After a response that switches the protocol, runs its [`AfterUpgrade`].
+/// stop, answers the request that has arrived, or the first one of a new connection. `idle` limits the time
+/// without a complete request. After a response that switches the protocol, runs its [`AfterUpgrade`].
 pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
     idle: Duration,

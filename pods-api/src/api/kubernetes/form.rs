@@ -28,7 +28,8 @@ pub(crate) enum Form {
 pub(crate) enum Encoding {
     /// For objects that the server has only as JSON.
     JsonIfAccepted,
-    /// The one that the client gives the highest `q`, or else names first. Go clients decode protobuf much faster.
+    /// The one that the client gives the highest `q`, or else names first. Go clients decode protobuf much
+    /// faster.
     AsPreferred,
 }
 

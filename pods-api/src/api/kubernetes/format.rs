@@ -188,7 +188,8 @@ impl PodFormat {
         out.push(b'}');
     }
 
-    /// Decodes the fields that the caller may see. Cells such as STATUS summarise many fields, and must not reveal others.
+    /// Decodes the fields that the caller may see. Cells such as STATUS summarise many fields, and must not
+    /// reveal others.
     fn visible_pod(&self, pod: &ServedPod) -> Pod {
         // A pod that does not decode has empty cells.
         let whole = Pod::decode(pod.record.pod_bytes()).unwrap_or_default();

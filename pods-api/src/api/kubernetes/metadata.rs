@@ -12,8 +12,8 @@ use crate::wire::annotations::{CONFIG_HASH, CONFIG_MIRROR, CONFIG_SEEN, CONFIG_S
 use crate::wire::varint::{text_of, valid_fields};
 use crate::wire::{Mask, PodEdit, PodView, format_rfc3339, number};
 
-/// Encodes a Pod that has only the metadata in `visible`. `revision` becomes its resource version, which every client
-/// needs. With an `owner`, the pod has what the kubelet adds to the mirror of a static pod.
+/// Encodes a Pod that has only the metadata in `visible`. `revision` becomes its resource version, which
+/// every client needs. With an `owner`, the pod has what the kubelet adds to the mirror of a static pod.
 pub(super) fn served_metadata(
     record: &Record,
     revision: Revision,

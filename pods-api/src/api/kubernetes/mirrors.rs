@@ -1,13 +1,14 @@
 //! Shows static pods to agents as the API server shows their mirrors.
 //!
-//! The kubelet also runs a static pod whose namespace does not exist. It gets no mirror, and agents rely on each pod
-//! having its namespace. So a static pod is *withheld* while the API server has no pod of this node in its namespace.
+//! The kubelet also runs a static pod whose namespace does not exist. It gets no mirror, and agents rely on
+//! each pod having its namespace. So a static pod is *withheld* while the API server has no pod of this node
+//! in its namespace.
 //!
 //! The timeline has no step for the moment at which that changes. Each watch sends the event itself, as a
 //! *correction*.
 //!
-//! The server invents no namespace for such a pod, because it may have no right to read namespaces, and then forwards
-//! their lists.
+//! The server invents no namespace for such a pod, because it may have no right to read namespaces, and then
+//! forwards their lists.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +42,8 @@ struct ShownMirrors {
     node_uid: String,
     /// The namespaces whose static pods are withheld.
     missing: BTreeSet<String>,
-    /// For each namespace that agents have asked about, the newest revision at the time when the answer last changed.
+    /// For each namespace that agents have asked about, the newest revision at the time when the answer last
+    /// changed.
     #[serde(skip)]
     changed: BTreeMap<Namespace, Revision>,
 }
@@ -130,8 +132,8 @@ impl std::fmt::Debug for Mirrors {
 }
 
 impl MirrorFilter {
-    /// Starts at `revision`. If `is_resumed`, the client has the pods of that revision from an earlier request. If it
-    /// may lack one that is no longer withheld, it gets that pod again.
+    /// Starts at `revision`. If `is_resumed`, the client has the pods of that revision from an earlier
+    /// request. If it may lack one that is no longer withheld, it gets that pod again.
     pub(super) fn new(mirrors: Arc<Mirrors>, steps: &Steps, revision: Revision, is_resumed: bool) -> Self {
         let is_lacking = |pod: &&Arc<Record>| {
             let is_withheld = mirrors.withholds(pod, steps);

@@ -1,11 +1,11 @@
 //! The Kubernetes API, read-only, with the pods of this node.
 //!
-//! Programs that read pods from the API server can read them here without a change: informers, kubectl, log shippers.
-//! This module parses their requests, decides which events they get, and writes pods. Hyper speaks HTTP.
-//! Pods with the label `pods-api/view` get the whole Kubernetes API; see [`agents`].
+//! Programs that read pods from the API server can read them here without a change: informers, kubectl, log
+//! shippers. This module parses their requests, decides which events they get, and writes pods. Hyper speaks
+//! HTTP. Pods with the label `pods-api/view` get the whole Kubernetes API; see [`agents`].
 //!
-//! One thread serves all connections: those of a UNIX socket, and those of TCP addresses if the user has configured
-//! some. The store's thread appends each change to a [`PodTimeline`], which all requests read.
+//! One thread serves all connections: those of a UNIX socket, and those of TCP addresses if the user has
+//! configured some. The store's thread appends each change to a [`PodTimeline`], which all requests read.
 
 pub(crate) mod agents;
 pub(crate) mod answer;

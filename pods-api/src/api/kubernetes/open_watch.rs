@@ -20,8 +20,8 @@ pub(super) struct OpenWatch {
     _taken: Taken,
 }
 
-/// The entry of a watch in the list. The http thread writes the progress and the control thread reads it. The values
-/// are independent of each other, so all accesses are relaxed.
+/// The entry of a watch in the list. The http thread writes the progress and the control thread reads it. The
+/// values are independent of each other, so all accesses are relaxed.
 #[derive(Debug)]
 struct WatchEntry {
     description: WatchDescription,

@@ -1,6 +1,7 @@
 //! The JSON text of a pod, as the API server and the kubelet write it.
 //!
-//! It is cached for each change and access rule. Lists, single pods, watches and metadata are parts of one buffer:
+//! It is cached for each change and access rule. Lists, single pods, watches and metadata are parts of one
+//! buffer:
 //!
 //! ```text
 //! {"kind":"Pod","apiVersion":"v1",  "metadata":{…}  ,"spec":{…},"status":{…}}
@@ -34,8 +35,8 @@ pub(crate) struct PodJson {
 }
 
 impl PodJson {
-    /// Converts the fields of a pod that are in `visible`. `revision` becomes its resource version, which every client
-    /// needs. With an `owner`, the pod looks like a mirror.
+    /// Converts the fields of a pod that are in `visible`. `revision` becomes its resource version, which
+    /// every client needs. With an `owner`, the pod looks like a mirror.
     pub(crate) fn new(
         record: &Record,
         revision: Revision,
@@ -50,7 +51,8 @@ impl PodJson {
         if let Some(whole) = write_fields(visible) {
             return whole;
         }
-        // A value can have no form in JSON, such as a time after the year 9999. Then only the identity is shown.
+        // A value can have no form in JSON, such as a time after the year 9999. Then only the identity is
+        // shown.
         if let Some(identity) = write_fields(&visible.intersection(&Mask::identity())) {
             return identity;
         }

@@ -1,7 +1,7 @@
 //! Writes pods as protobuf.
 //!
-//! An object is in an envelope that names its type: a magic number, and then a `runtime.Unknown`. An event of a watch is
-//! its length, and then a `WatchEvent` that contains such an object.
+//! An object is in an envelope that names its type: a magic number, and then a `runtime.Unknown`. An event of
+//! a watch is its length, and then a `WatchEvent` that contains such an object.
 
 use bytes::{Buf as _, Bytes};
 

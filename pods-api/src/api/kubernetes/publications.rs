@@ -1,7 +1,7 @@
 //! Wakes the watches after each publication.
 //!
-//! The store's thread wakes one task of this module, and that task wakes the watches. So the cost of a publication does
-//! not depend on their number.
+//! The store's thread wakes one task of this module, and that task wakes the watches. So the cost of a
+//! publication does not depend on their number.
 
 use tokio::sync::Notify;
 use tokio::sync::watch::{Receiver, Sender};

@@ -31,9 +31,9 @@ pub(crate) enum Document {
     Readiness,
 }
 
-/// Resources of the core group, which this server does not have. It answers as if they were forbidden, which agents
-/// expect of some resources. If the answer were that they do not exist, agents would conclude that an object was
-/// deleted.
+/// Resources of the core group, which this server does not have. It answers as if they were forbidden, which
+/// agents expect of some resources. If the answer were that they do not exist, agents would conclude that an
+/// object was deleted.
 const CORE_RESOURCES: [&str; 16] = [
     "bindings",
     "componentstatuses",
@@ -214,7 +214,8 @@ mod tests {
     #[test]
     fn other_requests_are_refused_with_the_code_that_clients_expect() {
         for (method, target, code) in [
-            // This server has only pods. For other resources, it answers as if the client lacked the permission.
+            // This server has only pods. For other resources, it answers as if the client lacked the
+            // permission.
             (Method::GET, "/api/v1/nodes/n1", 403),
             (Method::GET, "/api/v1/namespaces", 403),
             (Method::GET, "/api/v1/namespaces/shop", 403),

@@ -26,14 +26,15 @@ use crate::util::supervisor::{isolated, spawn_thread, supervised};
 /// The pause after a failed accept, for example because there are too many open files.
 pub(super) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How long watches outlast the idle connections. A client opens its next watch at once, on an idle connection if it
-/// has one. It must have noticed by then that this one is closed.
+/// How long watches outlast the idle connections. A client opens its next watch at once, on an idle
+/// connection if it has one. It must have noticed by then that this one is closed.
 const WATCH_END_DELAY: Duration = Duration::from_millis(500);
 
 /// How long responses can take after a stop.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the thread does with connections. The owner of the server writes it, and every task of the thread reads it.
+/// What the thread does with connections. The owner of the server writes it, and every task of the thread
+/// reads it.
 pub(super) type Sockets = watch::Receiver<Listening>;
 
 /// Held while a task can accept connections. It never sends: the owner waits until all are dropped.
@@ -163,8 +164,8 @@ impl KubernetesServer {
         self.socket.send_modify(|listening| listening.is_ending = is_ending);
     }
 
-    /// Drops the listener, ends all watches, and closes each connection after its response. Returns when the thread
-    /// accepts no more connections, or at `deadline`.
+    /// Drops the listener, ends all watches, and closes each connection after its response. Returns when the
+    /// thread accepts no more connections, or at `deadline`.
     pub(crate) fn stop_accepting(&self, deadline: Instant) {
         self.socket.send_replace(Listening { socket: None, is_ending: true, is_stopped: true });
         *self.listener() = None;
@@ -178,7 +179,8 @@ impl KubernetesServer {
     }
 }
 
-/// Stops accepting connections, ends all watches, and waits for other responses, but not longer than [`DRAIN_TIMEOUT`].
+/// Stops accepting connections, ends all watches, and waits for other responses, but not longer than
+/// [`DRAIN_TIMEOUT`].
 impl Drop for KubernetesServer {
     fn drop(&mut self) {
         self.stop_accepting(Instant::now());

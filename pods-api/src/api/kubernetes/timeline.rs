@@ -1,13 +1,14 @@
 //! The pods of this node as clients of the Kubernetes API know them, and their last changes.
 //!
-//! These clients identify a pod by namespace and name. When a manifest is edited, the old and the new pod exist side by
-//! side for a while. So this timeline contains one pod for each name in the store, see [`Namesakes`]. When another pod
-//! takes its place, it is deleted, and its changes are left out until it is the pod of that name again.
+//! These clients identify a pod by namespace and name. When a manifest is edited, the old and the new pod
+//! exist side by side for a while. So this timeline contains one pod for each name in the store, see
+//! [`Namesakes`]. When another pod takes its place, it is deleted, and its changes are left out until it is
+//! the pod of that name again.
 //!
-//! The timeline is a list of steps. Each has one event, and the state of all pods after this event. The steps share
-//! nearly all memory. A watch stores only a revision, and looks up the step with this revision for each pod
-//! that it sends. So a watch that is not read keeps no pod in memory; if it is too slow, its step is evicted
-//! and it ends. A list takes its pods from one step, and keeps them itself.
+//! The timeline is a list of steps. Each has one event, and the state of all pods after this event. The steps
+//! share nearly all memory. A watch stores only a revision, and looks up the step with this revision for each
+//! pod that it sends. So a watch that is not read keeps no pod in memory; if it is too slow, its step is
+//! evicted and it ends. A list takes its pods from one step, and keeps them itself.
 //!
 //! The store's thread appends steps, see [`Recorder`]. All other threads read them without waiting.
 
@@ -45,8 +46,8 @@ pub struct Recorder {
 }
 
 impl PodTimeline {
-    /// Creates a timeline without pods, and the recorder that appends to it. `start` is the revision before the first
-    /// change.
+    /// Creates a timeline without pods, and the recorder that appends to it. `start` is the revision before
+    /// the first change.
     #[must_use]
     pub fn new(start: Revision) -> (Self, Recorder) {
         let newest = Arc::new(ArcCell::new(Steps::new(start)));
@@ -75,7 +76,8 @@ impl PodTimeline {
         has_evicted
     }
 
-    /// Waits for the next publication, or returns at once if there was one since the last call. Only one task can wait.
+    /// Waits for the next publication, or returns at once if there was one since the last call. Only one task
+    /// can wait.
     pub(crate) async fn next_publication(&self) {
         self.publication.notified().await;
     }

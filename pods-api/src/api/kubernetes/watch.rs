@@ -1,9 +1,12 @@
-//! A watch. Each event is one chunk of HTTP/1.1, as from the API server, because some clients parse each chunk.
+//! A watch. Each event is one chunk of HTTP/1.1, as from the API server, because some clients parse each
+//! chunk.
 //!
-//! A watch is a position in the timeline. It takes the next event when the client has read the last one, so it keeps no
-//! events in memory. If the timeline no longer has the position, the client gets the error `Expired` and lists again.
+//! A watch is a position in the timeline. It takes the next event when the client has read the last one, so
+//! it keeps no events in memory. If the timeline no longer has the position, the client gets the error
+//! `Expired` and lists again.
 //!
-//! That error is an event, as from the API server. Some clients repeat a request with the HTTP status 410 for ever.
+//! That error is an event, as from the API server. Some clients repeat a request with the HTTP status 410 for
+//! ever.
 
 use std::sync::Arc;
 
@@ -123,7 +126,8 @@ impl PodWatch {
             tokio::select! {
                 is_open = self.publications.next() => {
                     if !is_open {
-                        // The server stops. Clients open their next watch at the last revision that they know.
+                        // The server stops. Clients open their next watch at the last revision that they
+                        // know.
                         self.progress = WatchProgress::Ended;
                     }
                 }

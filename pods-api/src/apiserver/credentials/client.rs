@@ -1,5 +1,5 @@
-//! Creates a client for the API server: its connections, the credentials of its requests, and errors that name the
-//! setting at fault.
+//! Creates a client for the API server: its connections, the credentials of its requests, and errors that
+//! name the setting at fault.
 
 use std::error::Error;
 use std::io;
@@ -52,7 +52,8 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 type Connector<Stream> = BoxCloneSyncService<Uri, MaybeHttpsStream<Stream>, BoxError>;
 type TcpIo = TokioIo<TcpStream>;
 
-/// Describes the credentials that the API server has rejected. An extension of each response with the status 401.
+/// Describes the credentials that the API server has rejected. An extension of each response with the
+/// status 401.
 #[derive(Debug, Clone)]
 pub(in crate::apiserver) struct RejectedCredentials(pub(in crate::apiserver) String);
 

@@ -1,8 +1,9 @@
-//! The connection on which this server sends its own requests. It uses HTTP/2, unless a proxy speaks only HTTP/1.1.
+//! The connection on which this server sends its own requests. It uses HTTP/2, unless a proxy speaks only
+//! HTTP/1.1.
 //!
-//! A load balancer sends new connections to a healthy API server, but leaves open ones at a server that has lost etcd.
-//! So after a server error or a slow response, the next request opens a new connection. If that request succeeds, the
-//! new connection replaces the old one, whose watches end.
+//! A load balancer sends new connections to a healthy API server, but leaves open ones at a server that has
+//! lost etcd. So after a server error or a slow response, the next request opens a new connection. If that
+//! request succeeds, the new connection replaces the old one, whose watches end.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -87,7 +88,8 @@ impl<C: Connect + Clone + Send + Sync + 'static> ClosablePool<C> {
     fn new(connector: C) -> Self {
         let tasks = PoolTasks::default();
         let client = Client::builder(tasks.clone())
-            // For the pool, a connection with only open watches is idle. The next request would open a second one.
+            // For the pool, a connection with only open watches is idle. The next request would open a second
+            // one.
             .pool_idle_timeout(None)
             .pool_max_idle_per_host(1)
             .timer(TokioTimer::new())

@@ -11,8 +11,8 @@ use super::proxy::ProxyVariables;
 
 /// The paths of the kubelet's kubeconfig in each distribution, in the order of preference.
 ///
-/// Two paths must come after others: OpenShift's `/etc/kubernetes/kubelet.conf` is not a kubeconfig, and k0s's
-/// `/var/lib/k0s/kubelet.conf` has an outdated address if each node has a load balancer.
+/// Two paths must come after others: OpenShift's `/etc/kubernetes/kubelet.conf` is not a kubeconfig, and
+/// k0s's `/var/lib/k0s/kubelet.conf` has an outdated address if each node has a load balancer.
 const KUBELET_KUBECONFIGS: [(&str, &str); 10] = [
     ("/var/lib/kubelet/kubeconfig", "EKS, GKE, AKS, OpenShift, kOps"),
     ("/var/lib/kubelet/kubeconfig-real", "Gardener"),
@@ -108,7 +108,8 @@ impl Discovery {
 
         for (path, distributions) in KUBELET_KUBECONFIGS {
             let path = self.path(path);
-            // If the process may not access a path, the path is a candidate, and reading it fails with the reason.
+            // If the process may not access a path, the path is a candidate, and reading it fails with the
+            // reason.
             let is_missing = matches!(path.try_exists(), Ok(false));
             if !is_missing {
                 candidates.push(Candidate {

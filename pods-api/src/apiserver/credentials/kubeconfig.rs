@@ -10,8 +10,8 @@ use super::configuration::FileError;
 use crate::util::small_file::check_size;
 use crate::wire::spaces;
 
-/// Merges the files, of which there is at least one. The first file that sets a value wins. Skips missing files,
-/// unless all are missing.
+/// Merges the files, of which there is at least one. The first file that sets a value wins. Skips missing
+/// files, unless all are missing.
 pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> {
     let mut merged = Kubeconfig::default();
     let mut missing = Vec::new();

@@ -26,8 +26,8 @@ pub(crate) enum NodeNameError {
     Host(String),
 }
 
-/// Returns the name of this node: `--node-name`, else the name in the credentials, else the host name. Trims the name
-/// and converts it to lower case, like the kubelet.
+/// Returns the name of this node: `--node-name`, else the name in the credentials, else the host name. Trims
+/// the name and converts it to lower case, like the kubelet.
 ///
 /// # Errors
 /// The name is not a valid node name.
@@ -43,8 +43,9 @@ pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Asks the API server which node the client's credentials belong to. A token does not show it, as on EKS. Returns
-/// `None` if they are not a kubelet's, or if the API server has no `SelfSubjectReview`, as before Kubernetes 1.28.
+/// Asks the API server which node the client's credentials belong to. A token does not show it, as on EKS.
+/// Returns `None` if they are not a kubelet's, or if the API server has no `SelfSubjectReview`, as before
+/// Kubernetes 1.28.
 ///
 /// # Errors
 /// There is no answer, but another attempt may get one.

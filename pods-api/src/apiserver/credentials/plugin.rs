@@ -1,7 +1,7 @@
 //! Runs the credential plugin of a kubeconfig (`exec`). Blocks.
 //!
-//! As in kubectl, the credential is used until it expires or the API server rejects it. The plugin has no terminal,
-//! and does not write to the server's log.
+//! As in kubectl, the credential is used until it expires or the API server rejects it. The plugin has no
+//! terminal, and does not write to the server's log.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -187,7 +187,8 @@ impl Plugin {
     }
 }
 
-/// Waits for the end of the plugin, not for that of its output: a process that it has started can keep that open.
+/// Waits for the end of the plugin, not for that of its output: a process that it has started can keep that
+/// open.
 fn wait_for_output(child: &mut Child, timeout: Duration) -> io::Result<Output> {
     let deadline = Instant::now() + timeout;
     let mut stdout = Vec::new();

@@ -41,7 +41,8 @@ impl ProxyVariables {
         }
     }
 
-    /// Returns the proxy for a server. `proxy_url` is from the kubeconfig, and `NO_PROXY` does not apply to it.
+    /// Returns the proxy for a server. `proxy_url` is from the kubeconfig, and `NO_PROXY` does not apply to
+    /// it.
     pub(super) fn choose(&self, server: &Uri, proxy_url: Option<&str>) -> Result<Option<Proxy>, String> {
         if let Some(url) = proxy_url {
             return Proxy::parse("proxy-url", url).map(Some);

@@ -1,5 +1,5 @@
-//! The TLS configuration for the API server. It accepts the certificates that kubectl accepts, also where the TLS
-//! library is stricter by default. No I/O, except for the certificate authorities of the system.
+//! The TLS configuration for the API server. It accepts the certificates that kubectl accepts, also where the
+//! TLS library is stricter by default. No I/O, except for the certificate authorities of the system.
 
 use std::sync::Arc;
 
@@ -41,8 +41,8 @@ pub(super) enum ServerTrust {
     Any,
 }
 
-/// Also accepts a server whose own certificate is among the authorities. The library rejects it if it is marked as
-/// that of an authority, which `openssl req -x509` does.
+/// Also accepts a server whose own certificate is among the authorities. The library rejects it if it is
+/// marked as that of an authority, which `openssl req -x509` does.
 #[derive(Debug)]
 struct AuthorityVerifier {
     authorities: Vec<CertificateDer<'static>>,

@@ -1,8 +1,9 @@
 //! Serves the connections of the admin listener.
 //!
-//! Every user of the machine can connect, and so can every pod in the host's network. So the server closes a connection
-//! after one request, and after a few seconds in any case. If too many connections are open, it closes the
-//! oldest one, which had the most time for its request. So idle connections do not delay other clients.
+//! Every user of the machine can connect, and so can every pod in the host's network. So the server closes a
+//! connection after one request, and after a few seconds in any case. If too many connections are open, it
+//! closes the oldest one, which had the most time for its request. So idle connections do not delay other
+//! clients.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,8 +21,8 @@ const MAX_HEAD_BYTES: usize = 16 * 1024;
 /// The pause after a failed accept, for example because there are too many open files.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Accepts connections and answers their requests. Never returns. `lifetime` is the longest time between accepting a
-/// connection and the end of its response.
+/// Accepts connections and answers their requests. Never returns. `lifetime` is the longest time between
+/// accepting a connection and the end of its response.
 pub(super) async fn serve(listener: TcpListener, router: Router, max_connections: usize, lifetime: Duration) {
     let mut open = VecDeque::<AbortHandle>::new();
     loop {

@@ -1,7 +1,7 @@
 //! Listens on the port of the admin listener.
 //!
-//! While the server does not run, any user of the machine can use the port. This must not stop the server from
-//! starting, so it starts without the port and retries.
+//! While the server does not run, any user of the machine can use the port. This must not stop the server
+//! from starting, so it starts without the port and retries.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,13 +24,14 @@ impl Port {
         Self(Arc::new(TcpPort::new(address)))
     }
 
-    /// Listens on the address, unless another process has the port or the machine does not have the address yet.
-    /// Fails if the server may not use the port.
+    /// Listens on the address, unless another process has the port or the machine does not have the address
+    /// yet. Fails if the server may not use the port.
     pub(in crate::app) fn bind(&self) -> Result<(), AppError> {
         self.report(self.0.bind())
     }
 
-    /// Like [`Port::bind`], but a port that is in use is no reason for a warning, because it is during each upgrade.
+    /// Like [`Port::bind`], but a port that is in use is no reason for a warning, because it is during each
+    /// upgrade.
     pub(in crate::app) fn bind_as_standby(&self) -> Result<(), AppError> {
         match self.0.bind() {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {

@@ -24,7 +24,8 @@ use crate::state::RevisionMark;
 /// How often the new server looks whether it is ready, and whether the running server has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Binds the UNIX sockets, except for those in `stored`. Returns `None` if a server has them that this one can replace.
+/// Binds the UNIX sockets, except for those in `stored`. Returns `None` if a server has them that this one
+/// can replace.
 pub(in crate::app) async fn bind_or_greet(
     config: &Config,
     stored: &mut NamedSockets,

@@ -1,7 +1,7 @@
 //! The messages of a handover. Each is one line of JSON, and the two servers take turns.
 //!
-//! Servers of different versions exchange them. So a later version may add fields with defaults, but may change
-//! nothing.
+//! Servers of different versions exchange them. So a later version may add fields with defaults, but may
+//! change nothing.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;

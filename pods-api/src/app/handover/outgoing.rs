@@ -235,8 +235,8 @@ impl Successor {
     }
 }
 
-/// Returns an error once no server is left. Until then, a server that has handed over must not exit, because the kubelet
-/// would start it again. Afterwards, that is what the node needs.
+/// Returns an error once no server is left. Until then, a server that has handed over must not exit, because
+/// the kubelet would start it again. Afterwards, that is what the node needs.
 pub(in crate::app) async fn idle(config: &Config) -> AppError {
     info!("idle until a stop signal");
     let mut checks = every(CHECK_INTERVAL);

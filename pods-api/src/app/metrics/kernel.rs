@@ -7,7 +7,8 @@ use pods_api_common::Counters;
 use super::Scrape;
 use crate::source::kernel::{EbpfState, EbpfStatus, KernelView};
 
-/// The most values of the label `cpu`. A larger machine adds up several CPUs in each, so its scrapes are no larger.
+/// The most values of the label `cpu`. A larger machine adds up several CPUs in each, so its scrapes are no
+/// larger.
 const CPU_LABELS: usize = 4;
 
 /// The known cgroups and processes of pods.
@@ -105,7 +106,8 @@ fn lost_events(scrape: &mut Scrape<'_>, status: Option<&EbpfStatus>, cpus: &[Cou
     )
 }
 
-/// Adds up a counter for each value of the label `cpu`. Each series exists from the start, so a query sees its first increase.
+/// Adds up a counter for each value of the label `cpu`. Each series exists from the start, so a query sees
+/// its first increase.
 fn by_cpu_label(cpus: &[Counters], count: impl Fn(&Counters) -> u64) -> impl Iterator<Item = (usize, u64)> {
     let labels = 0..CPU_LABELS.min(cpus.len());
     labels.map(move |label| (label, cpus.iter().skip(label).step_by(CPU_LABELS).map(&count).sum()))

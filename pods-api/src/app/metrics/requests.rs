@@ -122,8 +122,8 @@ pub(crate) fn refusals(scrape: &mut Scrape<'_>, refusals: &RefusalLog) -> fmt::R
     )
 }
 
-/// The resources that callers use, and how often they reached a limit. `closed_at_once` is the number of connections
-/// that the transport has refused before any share could count them.
+/// The resources that callers use, and how often they reached a limit. `closed_at_once` is the number of
+/// connections that the transport has refused before any share could count them.
 pub(crate) fn shares(scrape: &mut Scrape<'_>, shares: &Shares, closed_at_once: u64) -> fmt::Result {
     scrape.gauges(
         "pods_api_held",

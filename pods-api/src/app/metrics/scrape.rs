@@ -1,4 +1,5 @@
-//! Writes metrics in the exposition format, through prometheus-client. Runs on the thread of the admin listener.
+//! Writes metrics in the exposition format, through prometheus-client. Runs on the thread of the admin
+//! listener.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::util::histogram::RecordedDurations;
 
-/// The upper bounds of the buckets for calls and exits. Each has at most two digits, as [`RecordedDurations`] needs.
+/// The upper bounds of the buckets for calls and exits. Each has at most two digits, as [`RecordedDurations`]
+/// needs.
 pub(super) const DURATION_SECONDS: [f64; 13] =
     [1e-5, 3e-5, 1e-4, 3e-4, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0];
 
@@ -74,8 +76,8 @@ impl Scrape<'_> {
         Ok(())
     }
 
-    /// Writes a histogram without labels. `counts` has one element more than `bounds`, for the values above the last
-    /// bound.
+    /// Writes a histogram without labels. `counts` has one element more than `bounds`, for the values above
+    /// the last bound.
     pub(super) fn histogram(
         &mut self,
         name: &str,

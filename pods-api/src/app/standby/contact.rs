@@ -1,7 +1,7 @@
 //! Checks that the standby reaches the API server with its own credentials.
 //!
-//! Nothing else would show a wrong address or a missing permission before the server fails. A new standby is ready only
-//! after one check has passed, so that it never replaces a standby that works.
+//! Nothing else would show a wrong address or a missing permission before the server fails. A new standby is
+//! ready only after one check has passed, so that it never replaces a standby that works.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ pub(super) struct Contact {
 
 /// Starts the checks on the current runtime. The receiver is notified when their result changes.
 pub(super) fn watch(connect: Connect<Client>, node: &NodeName) -> watch::Receiver<Contact> {
-    // No pod can have this name, so the answer is an empty list from the API server's cache. A kubelet may ask this, too.
+    // No pod can have this name, so the answer is an empty list from the API server's cache. A kubelet may
+    // ask this, too.
     let node = encode(node.as_str());
     let target =
         format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{node},metadata.name%3D-");

@@ -1,7 +1,7 @@
 //! The standby's sockets, at the wildcard address of each IP family that the node has.
 //!
-//! During an upgrade, two standbys share the port. Each marks its listening socket with an abstract UNIX socket that is
-//! named after the inode, so a listener without such a mark belongs to another program.
+//! During an upgrade, two standbys share the port. Each marks its listening socket with an abstract UNIX
+//! socket that is named after the inode, so a listener without such a mark belongs to another program.
 
 use std::future::poll_fn;
 use std::io;
@@ -23,7 +23,8 @@ use crate::net::tcp_port::{TcpPort, has_listener, listeners, wildcard_of};
 /// The pause after a failed accept, for example because there are too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A server that cannot bind its port tries again within this time. A new server has saved its rules within it.
+/// A server that cannot bind its port tries again within this time. A new server has saved its rules within
+/// it.
 const SERVER_TIME: Duration = Duration::from_secs(2);
 
 /// The sockets.
@@ -57,7 +58,8 @@ impl StandbyListeners {
         Self { addresses, handover_socket: handover::socket_path(config), earlier_server: None }
     }
 
-    /// Waits for a connection to one of the server's addresses. Closes those to other addresses of the machine.
+    /// Waits for a connection to one of the server's addresses. Closes those to other addresses of the
+    /// machine.
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         loop {
             match poll_fn(|context| self.poll_accept(context)).await {
@@ -99,8 +101,8 @@ impl StandbyListeners {
         ))
     }
 
-    /// Binds the missing sockets, and looks for the server. Until this standby has reached the API server, it takes no
-    /// connections from another one.
+    /// Binds the missing sockets, and looks for the server. Until this standby has reached the API server, it
+    /// takes no connections from another one.
     pub(super) async fn check(&mut self, has_reached: bool) -> StandbyState {
         let state = self.bind(has_reached).unwrap_or_else(|error| {
             StandbyState::Unable(format!("cannot listen at port {}: {error}", self.addresses[0].0.port()))
@@ -141,7 +143,8 @@ impl StandbyListeners {
         Ok(state)
     }
 
-    /// Whether a release up to 0.2.0 has started, which cannot bind while the standby listens. True once for each start.
+    /// Whether a release up to 0.2.0 has started, which cannot bind while the standby listens. True once for
+    /// each start.
     async fn has_new_earlier_server(&mut self) -> bool {
         let Some(socket) = &self.handover_socket else { return false };
         let Ok(bound_at) = socket.metadata().and_then(|socket| socket.modified()) else { return false };

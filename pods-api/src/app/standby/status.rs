@@ -10,7 +10,8 @@ use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
 use crate::util::commit::commit;
 use crate::util::lock;
 
-/// After an installation or a reboot, the server can start this much later than the standby. That needs no warning.
+/// After an installation or a reboot, the server can start this much later than the standby. That needs no
+/// warning.
 const START_TIME: Duration = Duration::from_secs(60);
 
 /// What the standby does.
@@ -25,8 +26,8 @@ pub(super) enum StandbyState {
     Unable(String),
 }
 
-/// The last state, and the problems despite which the standby is ready. The main thread writes them, and the thread
-/// `probe` reads them, too.
+/// The last state, and the problems despite which the standby is ready. The main thread writes them, and the
+/// thread `probe` reads them, too.
 pub(super) struct StandbyStatus {
     last: Mutex<LastCheck>,
     /// The start of the process, until it has seen the server or [`START_TIME`] is over.

@@ -12,7 +12,8 @@ const MAX_FIELD_BYTES: usize = 16 << 10;
 /// Formats the fields of the text format, including the message. The colors of the rest of the line stay.
 pub(super) struct EscapedFields;
 
-/// Writes events in JSON, which escapes only the control characters of ASCII by itself. Each write is one event.
+/// Writes events in JSON, which escapes only the control characters of ASCII by itself. Each write is one
+/// event.
 pub(super) struct EscapedJson<W>(pub(super) W);
 
 impl<'writer> FormatFields<'writer> for EscapedFields {
@@ -40,7 +41,8 @@ impl<W: io::Write> io::Write for EscapedJson<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let mut escaped = String::with_capacity(event.len());
         for character in String::from_utf8_lossy(event).chars() {
-            // A line break can only be the end of the event. The other characters can only be inside of strings.
+            // A line break can only be the end of the event. The other characters can only be inside of
+            // strings.
             if is_control(character) && character != '\n' {
                 write!(escaped, "\\u{:04x}", u32::from(character)).map_err(io::Error::other)?;
             } else {
@@ -56,7 +58,8 @@ impl<W: io::Write> io::Write for EscapedJson<W> {
     }
 }
 
-/// Whether a character can end a line, begin an escape sequence, or change the direction of the text after it.
+/// Whether a character can end a line, begin an escape sequence, or change the direction of the text after
+/// it.
 fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -1,6 +1,7 @@
 //! Lets `--log` name modules by the paths that they have in the releases.
 
-/// The former and the current path of each module that has moved and logs. A longer path comes before its prefix.
+/// The former and the current path of each module that has moved and logs. A longer path comes before its
+/// prefix.
 const MOVED: [(&str, &str); 14] = [
     ("admin", "app::admin"),
     ("api::kubernetes::agents", "proxy"),

@@ -1,8 +1,9 @@
 //! Writes the lines of the log without waiting for their reader.
 //!
-//! A pipe, a socket or a terminal blocks when its reader stops, as the container runtime does during its upgrade. So
-//! threads append their lines to a queue, and only the thread `log` writes. If the queue is full, new lines are dropped
-//! and counted. A regular file has no reader to wait for, so each thread writes to it directly.
+//! A pipe, a socket or a terminal blocks when its reader stops, as the container runtime does during its
+//! upgrade. So threads append their lines to a queue, and only the thread `log` writes. If the queue is full,
+//! new lines are dropped and counted. A regular file has no reader to wait for, so each thread writes to it
+//! directly.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};

@@ -3,7 +3,8 @@
 use std::num::NonZeroUsize;
 use std::ops::Range;
 
-/// The first of these columns that has a number counts. The row of a thread can have `-` or 0 for its process.
+/// The first of these columns that has a number counts. The row of a thread can have `-` or 0 for its
+/// process.
 const PID_HEADINGS: [&str; 5] = ["PID", "TGID", "TID", "LWP", "SPID"];
 const CGROUP_HEADINGS: [&str; 4] = ["CGROUP_ID", "CGROUPID", "CGID", "CGROUP"];
 
@@ -42,7 +43,8 @@ impl Columns {
         Self { pid, cgroup, words: Vec::new() }
     }
 
-    /// Splits the next line into words. Returns whether it is the heading of a table with keys. An empty line ends a table.
+    /// Splits the next line into words. Returns whether it is the heading of a table with keys. An empty line
+    /// ends a table.
     pub(super) fn read(&mut self, line: &[u8]) -> bool {
         self.words.clear();
         let mut start = 0;

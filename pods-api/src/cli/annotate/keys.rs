@@ -40,8 +40,8 @@ impl LineKeys {
         self.lasting.extend(columns.cgroup_id(line).and_then(cgroup_id));
         let column_pid = columns.pid(line);
         let has_cgroup_path = if let Some(ColumnPid::Owner(_)) = column_pid {
-            // A process can name any pod in its arguments and files. Only its cgroup, and a container ID that begins the
-            // row, are about the process itself.
+            // A process can name any pod in its arguments and files. Only its cgroup, and a container ID that
+            // begins the row, are about the process itself.
             let id = columns.word(0, line).filter(|word| word.len() == ID_CHARS);
             self.lasting.extend(id.and_then(|id| identifier(id, id)).map(|(key, _)| key));
             self.find_words(columns.cgroup_cell(line).unwrap_or_default());
@@ -113,7 +113,8 @@ fn is_name_of_cgroup_id(before: &[u8], word: &[u8]) -> bool {
         || (word == b"id" && before.ends_with(b"cgroup_"))
 }
 
-/// Returns the UID or the container ID with which `text` begins, and its length. `word` is the first word of the text.
+/// Returns the UID or the container ID with which `text` begins, and its length. `word` is the first word of
+/// the text.
 fn identifier(text: &[u8], word: &[u8]) -> Option<(LineKey, usize)> {
     let digits = word.strip_prefix(b"pod").unwrap_or(word);
     let prefix = word.len() - digits.len();

@@ -1,8 +1,8 @@
 //! Limits the lookups of keys that the caches lack.
 //!
-//! Only the server knows the containers and pods that were removed before this command started. But most such keys belong
-//! to no pod, and a log can have millions. So a key that was not found is not asked again, and the time for such lookups
-//! has a budget. If that key gets a pod later, the caches have it.
+//! Only the server knows the containers and pods that were removed before this command started. But most such
+//! keys belong to no pod, and a log can have millions. So a key that was not found is not asked again, and
+//! the time for such lookups has a budget. If that key gets a pod later, the caches have it.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -19,7 +19,8 @@ const MAX_KEYS: usize = 16_384;
 #[derive(Default)]
 pub(super) struct Misses {
     keys: HashSet<LineKey>,
-    /// When each budget is whole again. Whole container IDs have their own, which times and request IDs cannot use up.
+    /// When each budget is whole again. Whole container IDs have their own, which times and request IDs
+    /// cannot use up.
     refilled_at: [Option<Instant>; 2],
 }
 

@@ -1,7 +1,7 @@
 //! `annotate`: copies its input, and adds the pod and the container to each line that has a key.
 //!
-//! [`columns`] follows the headings of tables, [`keys`] finds the keys in a line, and [`names`] finds their pods. The
-//! input is bytes, and need not be UTF-8.
+//! [`columns`] follows the headings of tables, [`keys`] finds the keys in a line, and [`names`] finds their
+//! pods. The input is bytes, and need not be UTF-8.
 
 mod columns;
 mod keys;
@@ -23,7 +23,8 @@ use super::error::ClientError;
 use super::output::print_note;
 use super::{ServerAddress, exit_code, in_runtime};
 
-/// Keys are searched in this much of a line. The rest of a longer line is copied without being held in memory.
+/// Keys are searched in this much of a line. The rest of a longer line is copied without being held in
+/// memory.
 const SEARCHED_BYTES: usize = 64 << 10;
 
 /// An input can be endless, so [`NO_KEYS`] is printed after this many lines without a pod, if not at its end.

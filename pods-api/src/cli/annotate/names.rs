@@ -1,4 +1,5 @@
-//! Finds the pods of a line's keys: in the caches of the Rust library, and by lookups for what these cannot have.
+//! Finds the pods of a line's keys: in the caches of the Rust library, and by lookups for what these cannot
+//! have.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,8 +24,8 @@ const LOOKUP_TIME: Duration = Duration::from_secs(2);
 /// How long answers are remembered. The kernel hardly reuses a PID within this time.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 const MAX_ANSWERS: usize = 16_384;
-/// After a lookup has failed, none is made for this many times the duration of that lookup, or else for [`ANSWER_TIME`].
-/// So a server that hangs delays the lines for only a fifth of the time.
+/// After a lookup has failed, none is made for this many times the duration of that lookup, or else for
+/// [`ANSWER_TIME`]. So a server that hangs delays the lines for only a fifth of the time.
 const PAUSE_FACTOR: u32 = 4;
 
 /// A pod, and the name of a container if the key identifies one.
@@ -120,7 +121,8 @@ impl PodNames {
         for key in &keys.lasting {
             match (&first, self.find(key).await) {
                 (None, found) => first = found,
-                // A container can give any name to a cgroup below its own, so a later key cannot change the pod.
+                // A container can give any name to a cgroup below its own, so a later key cannot change the
+                // pod.
                 (Some(Found(pod, _)), Some(found)) if pod.uid() == found.0.uid() => first = Some(found),
                 _ => {}
             }

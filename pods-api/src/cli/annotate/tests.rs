@@ -78,8 +78,9 @@ async fn each_kind_of_key_names_its_pod_and_a_lasting_one_wins() {
     }
 }
 
-/// The file begins with the name, UID, container ID, pod IP and PIDs of two pods of a real node. `shipper` reads the log of
-/// `web` and connects to it. Then comes the output of each tool, with the right pod after a tab.
+/// The file begins with the name, UID, container ID, pod IP and PIDs of two pods of a real node. `shipper`
+/// reads the log of `web` and connects to it. Then comes the output of each tool, with the right pod after a
+/// tab.
 #[tokio::test]
 async fn recorded_output_of_real_tools_gets_the_pod_that_owns_each_row() {
     let mut sections = include_str!("recorded.txt").split("\n$ ");

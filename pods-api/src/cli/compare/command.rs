@@ -24,10 +24,11 @@ use crate::cli::status::note_failing_sources;
 use crate::source::manifest::{DEFAULT_RESCAN, DEFAULT_RETENTION};
 use crate::wire::pod_to_json;
 
-/// How long a difference must last. The kubelet looks at its containers once a second, and we show each change at once.
+/// How long a difference must last. The kubelet looks at its containers once a second, and we show each
+/// change at once.
 const SETTLE: Duration = Duration::from_secs(5);
-/// How long a difference must last if the kubelet does not list a static pod. If a manifest becomes invalid, the
-/// kubelet can stop its pod at once, and this server lists the pod until the second scan after that.
+/// How long a difference must last if the kubelet does not list a static pod. If a manifest becomes invalid,
+/// the kubelet can stop its pod at once, and this server lists the pod until the second scan after that.
 const SETTLE_STATIC: Duration = DEFAULT_RETENTION.saturating_add(DEFAULT_RESCAN).saturating_add(SETTLE);
 /// Characters of a value that are printed for people.
 const MAX_VALUE: usize = 200;

@@ -12,7 +12,8 @@ const NAMES: [&str; 2] = ["name", "type"];
 /// A field that the kubelet and this server show with different values.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Difference {
-    /// Where the field is, such as `status.containerStatuses[web].ready`. Empty if only one server lists the pod.
+    /// Where the field is, such as `status.containerStatuses[web].ready`. Empty if only one server lists the
+    /// pod.
     pub field: String,
     /// The kubelet's value. `None` if the kubelet does not show the field.
     pub kubelet: Option<Value>,
@@ -48,8 +49,8 @@ impl fmt::Display for Difference {
 
 /// Compares two JSON values of one pod, field by field.
 ///
-/// `field` is where both values are in the pod. It is empty for whole pods. Elements of a list are compared by name if
-/// each has its own name, and otherwise by position.
+/// `field` is where both values are in the pod. It is empty for whole pods. Elements of a list are compared
+/// by name if each has its own name, and otherwise by position.
 pub fn differences(field: &str, kubelet: Option<&Value>, ours: Option<&Value>) -> Vec<Difference> {
     let mut found = Vec::new();
     compare(field, kubelet, ours, &mut found);

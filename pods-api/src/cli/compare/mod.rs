@@ -1,4 +1,5 @@
-//! Compares this server's pods with those of the kubelet's own Pods API, and explains the expected differences.
+//! Compares this server's pods with those of the kubelet's own Pods API, and explains the expected
+//! differences.
 //!
 //! `pods-api doctor --compare` uses this, and so do the tests on a real node. Only `command` does I/O.
 

@@ -1,4 +1,5 @@
-//! Finds out whether `helm uninstall` removes a pod, from the annotations that Helm gives the objects of a release.
+//! Finds out whether `helm uninstall` removes a pod, from the annotations that Helm gives the objects of a
+//! release.
 
 use std::collections::HashMap;
 
@@ -23,7 +24,8 @@ impl<'a> RemovedRelease<'a> {
         Self { name, owners: HashMap::new() }
     }
 
-    /// Returns the part of a pod's metadata that [`Self::has`] reads. A cluster can have many thousands of moved pods.
+    /// Returns the part of a pod's metadata that [`Self::has`] reads. A cluster can have many thousands of
+    /// moved pods.
     pub(super) fn origin_of(metadata: &Value) -> Value {
         let source = if metadata["ownerReferences"].is_null() { "annotations" } else { "ownerReferences" };
         ["namespace", source].into_iter().map(|key| (key, metadata[key].clone())).collect()

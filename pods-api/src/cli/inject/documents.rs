@@ -1,6 +1,7 @@
 //! Splits the input into documents as kubectl does, and parses those that can matter for pods.
 //!
-//! A line that begins with `---` ends a document. JSON objects can also follow each other without such a line.
+//! A line that begins with `---` ends a document. JSON objects can also follow each other without such a
+//! line.
 
 use std::ops::Range;
 

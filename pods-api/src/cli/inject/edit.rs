@@ -1,8 +1,8 @@
 //! Edits the text of a document so that it means another value, and leaves the rest of it alone.
 //!
-//! The editor walks the layout, the old value and the new one together, in the order of the text. So it has passed an
-//! anchor when it reaches an alias, and knows what the alias will mean. If that is not the new value, it writes the
-//! value out. Deleting an entry removes exactly the bytes that inserting it adds.
+//! The editor walks the layout, the old value and the new one together, in the order of the text. So it has
+//! passed an anchor when it reaches an alias, and knows what the alias will mean. If that is not the new
+//! value, it writes the value out. Deleting an entry removes exactly the bytes that inserting it adds.
 //!
 //! For a notation that the editor does not know, the result is `None` or a wrong text. The caller checks it.
 
@@ -36,8 +36,8 @@ struct EntryChanges<'a> {
     inserted: Vec<(usize, NewEntry<'a>)>,
 }
 
-/// Returns a text that means `new`. `root` is the layout of `text`, which means `old`. If two lists differ in length,
-/// `is_added` says which items of the longer one have no partner.
+/// Returns a text that means `new`. `root` is the layout of `text`, which means `old`. If two lists differ in
+/// length, `is_added` says which items of the longer one have no partner.
 pub(super) fn apply(
     text: &str,
     notation: Notation,

@@ -9,7 +9,8 @@ use super::fields::{items, remove_items};
 use super::pod::Finding;
 use crate::pod::injection::ALIAS_MARKER;
 
-/// With `"false"`, a pod gets no alias. With `"true"`, it gets one even if some of its containers are not moved.
+/// With `"false"`, a pod gets no alias. With `"true"`, it gets one even if some of its containers are not
+/// moved.
 const ANNOTATION: &str = "pods-api/host-alias";
 
 const NAMES: [&str; 5] = [

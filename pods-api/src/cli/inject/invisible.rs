@@ -1,5 +1,5 @@
-//! Names the characters that break a manifest although it looks right: line ends of CR alone, and the spaces that text
-//! has after a copy from a web page or a chat.
+//! Names the characters that break a manifest although it looks right: line ends of CR alone, and the spaces
+//! that text has after a copy from a web page or a chat.
 
 use super::Remark;
 use super::layout::LayoutNode;
@@ -14,8 +14,8 @@ pub(super) fn check_separators(text: &str) -> Result<(), Remark> {
     text.lines().position(hides_separator).map_or(Ok(()), |index| Err(Remark::new(index + 1, LINE_ENDS)))
 }
 
-/// Fails if a key, the kind or the version has an unusual space. This is valid YAML, but has another structure than it
-/// seems to have.
+/// Fails if a key, the kind or the version has an unusual space. This is valid YAML, but has another
+/// structure than it seems to have.
 pub(super) fn check_keys(text: &str, node: &LayoutNode) -> Result<(), Remark> {
     for entry in node.entries() {
         let type_name = matches!(entry.name(), Some("kind" | "apiVersion")).then_some(&entry.value);

@@ -1,7 +1,7 @@
 //! Finds where each value of a YAML or JSON document begins and ends. `wire` says what the values mean.
 //!
-//! The parser's spans can include the blanks and comments after a value, and it has none for the `-` of an item. So this
-//! module also looks at the text.
+//! The parser's spans can include the blanks and comments after a value, and it has none for the `-` of an
+//! item. So this module also looks at the text.
 
 use std::ops::Range;
 
@@ -105,8 +105,8 @@ pub(super) fn parse(text: &str, is_json: bool) -> Result<Option<LayoutNode>, Rem
     Ok(root.filter(|root| !matches!(root.scalar(), Some("" | "~" | "null"))))
 }
 
-/// Returns a text with the same layout that has only ASCII, because the parser counts characters and not bytes. Also
-/// replaces what kubectl accepts and the parser does not: some tabs, and surrogate pairs in JSON.
+/// Returns a text with the same layout that has only ASCII, because the parser counts characters and not
+/// bytes. Also replaces what kubectl accepts and the parser does not: some tabs, and surrogate pairs in JSON.
 fn simplify(text: &str, is_json: bool) -> String {
     let text: String =
         text.bytes().map(|byte| if byte.is_ascii() { char::from(byte) } else { 'x' }).collect();
@@ -241,7 +241,8 @@ impl<'a> LayoutReader<'a> {
         self.peeked
     }
 
-    /// Returns the first offset from `at` on that is not in a blank, a comment, an anchor, a tag, or one of `ignored`.
+    /// Returns the first offset from `at` on that is not in a blank, a comment, an anchor, a tag, or one of
+    /// `ignored`.
     fn next_token(&self, mut at: usize, ignored: &[u8]) -> usize {
         while let Some(byte) = self.byte(at) {
             let rest = &self.text[at..];

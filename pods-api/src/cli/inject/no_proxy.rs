@@ -1,8 +1,8 @@
 //! Adds the node IP to `NO_PROXY`, so that a container with an HTTP proxy reaches pods-api directly.
 //! `templates/injection.yaml` of the chart does the same.
 //!
-//! The kubelet expands `$(NAME)` also for variables from `envFrom`, which a manifest does not show. It leaves a reference
-//! to a missing variable as it is, and that text matches no host.
+//! The kubelet expands `$(NAME)` also for variables from `envFrom`, which a manifest does not show. It leaves
+//! a reference to a missing variable as it is, and that text matches no host.
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,8 @@ use super::fields::items;
 const NAMES: [&str; 2] = ["NO_PROXY", "no_proxy"];
 const PROXIES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"];
 
-/// The values of [`NAMES`] if the container sets neither. Programs differ in which they prefer, so both get both lists.
+/// The values of [`NAMES`] if the container sets neither. Programs differ in which they prefer, so both get
+/// both lists.
 const OF_UNKNOWN: [&str; 2] =
     ["$(KUBERNETES_SERVICE_HOST),$(NO_PROXY),$(no_proxy)", "$(KUBERNETES_SERVICE_HOST),$(NO_PROXY)"];
 

@@ -1,5 +1,5 @@
-//! Finds what keeps a pod or a container from the server. `templates/_policies.tpl` and `templates/warnings.yaml` of the
-//! chart have the same rules.
+//! Finds what keeps a pod or a container from the server. `templates/_policies.tpl` and
+//! `templates/warnings.yaml` of the chart have the same rules.
 
 use std::collections::HashSet;
 
@@ -69,8 +69,8 @@ fn installs_cni_plugin(spec: &Value) -> bool {
     })
 }
 
-/// Whether a volume has a token that names the pod, which one from a Secret does not. It must also name its other files,
-/// because the server creates a link to each.
+/// Whether a volume has a token that names the pod, which one from a Secret does not. It must also name its
+/// other files, because the server creates a link to each.
 pub(super) fn is_movable(volume: &Value) -> bool {
     let lists_items = |source: &Value| source.is_null() || !items(&source["items"]).is_empty();
     let sources = items(&volume["projected"]["sources"]);

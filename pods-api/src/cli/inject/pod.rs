@@ -1,9 +1,12 @@
-//! Moves one pod to the server of its node, or back. `templates/injection.yaml` of the chart makes the same changes.
+//! Moves one pod to the server of its node, or back. `templates/injection.yaml` of the chart makes the same
+//! changes.
 //!
-//! Each container that has a token gets the server's address in the two variables. Its token moves to [`MOVED_PATH`],
-//! and a directory of the node takes its place. That has the node's `ca.crt`, and links to the moved files.
+//! Each container that has a token gets the server's address in the two variables. Its token moves to
+//! [`MOVED_PATH`], and a directory of the node takes its place. That has the node's `ca.crt`, and links to
+//! the moved files.
 //!
-//! A manifest usually has no volume for the token, because the API server adds it. So this module adds an equal one.
+//! A manifest usually has no volume for the token, because the API server adds it. So this module adds an
+//! equal one.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -26,7 +29,8 @@ const TOKEN_VOLUME: &str = "pods-api-serviceaccount-token";
 
 const HOST: &str = "KUBERNETES_SERVICE_HOST";
 const PORT: &str = "KUBERNETES_SERVICE_PORT";
-/// The prefix for a container's own [`HOST`] and [`PORT`]. They stay in the manifest, so that they can be restored.
+/// The prefix for a container's own [`HOST`] and [`PORT`]. They stay in the manifest, so that they can be
+/// restored.
 const REPLACED: &str = "REPLACED_";
 
 /// What a container needs to be moved.
@@ -109,7 +113,8 @@ pub(super) fn change(
             return Err(Finding::new("/metadata/labels", message));
         }
     };
-    // Starting from the original gives the same result every time, and covers containers that were added since.
+    // Starting from the original gives the same result every time, and covers containers that were added
+    // since.
     let mut moved = pod.clone();
     restore(&mut moved, &containers);
     if !inject(&mut moved, &containers, port, surroundings.account_has_token)? {
@@ -163,8 +168,8 @@ pub(super) fn is_added(item: &Value) -> bool {
     [HOST, PORT, DIRECTORY_VOLUME, TOKEN_VOLUME].iter().any(|name| item["name"] == *name)
 }
 
-/// Checks the types of the fields that this module writes to, because indexing panics with others. Returns the list and
-/// the index of each container.
+/// Checks the types of the fields that this module writes to, because indexing panics with others. Returns
+/// the list and the index of each container.
 fn check_shape(pod: &Value) -> Result<Vec<(&'static str, usize)>, Finding> {
     let wrong = |pointer: &str, expected: &str| {
         let field = pointer[1..].replace('/', ".");
@@ -313,7 +318,8 @@ fn is_in_the_way(mount: &Value) -> bool {
     is_inside || path == MOVED_PATH || is_added(mount)
 }
 
-/// The volume that the API server would add. It extends only tokens of 3607 seconds, which then outlast an outage.
+/// The volume that the API server would add. It extends only tokens of 3607 seconds, which then outlast an
+/// outage.
 fn token_volume() -> Value {
     json!({"name": TOKEN_VOLUME, "projected": {"sources": [
         {"serviceAccountToken": {"path": "token", "expirationSeconds": 3607}},

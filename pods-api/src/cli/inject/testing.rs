@@ -13,8 +13,8 @@ pub(super) const SERVICE_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 96, 0, 77));
 
 const INJECT: Change = Change::Inject { view: None, port: DEFAULT_PORT, service_ip: Some(SERVICE_IP) };
 
-/// Checks that a second run changes nothing, and that `--remove` undoes the first one. Returns whether the input is
-/// valid.
+/// Checks that a second run changes nothing, and that `--remove` undoes the first one. Returns whether the
+/// input is valid.
 ///
 /// # Panics
 /// A property does not hold.
@@ -37,7 +37,8 @@ pub fn check(input: &[u8]) -> bool {
     true
 }
 
-/// Returns the objects of a valid input, without empty fields. For Kubernetes, these mean the same as missing ones.
+/// Returns the objects of a valid input, without empty fields. For Kubernetes, these mean the same as missing
+/// ones.
 pub(super) fn objects(input: &[u8]) -> Vec<Value> {
     let text = decode_yaml_text(input).expect("the input is valid");
     let documents = documents::parse(&text, &mut Budget::new()).expect("the input is valid");

@@ -44,7 +44,8 @@ pub(super) struct Accounts<'a> {
 }
 
 impl Workload<'_> {
-    /// Changes the pod in `document`, which is a copy of the one that has this workload. Returns the notes about it.
+    /// Changes the pod in `document`, which is a copy of the one that has this workload. Returns the notes
+    /// about it.
     pub(super) fn change(
         &self,
         document: &mut Value,

@@ -1,4 +1,5 @@
-//! Compares templates with the output of kubectl 1.37 for the same pod (`kubectl label --local -o jsonpath=...`).
+//! Compares templates with the output of kubectl 1.37 for the same pod
+//! (`kubectl label --local -o jsonpath=...`).
 
 use serde_json::json;
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::hpack::Encoder;
 
-/// An encoded header or trailer section of a response. It does not depend on the connection, so sections that are the
-/// same in every response are encoded only once. Cloning does not copy the bytes.
+/// An encoded header or trailer section of a response. It does not depend on the connection, so sections that
+/// are the same in every response are encoded only once. Cloning does not copy the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldBlock(Bytes);
 
@@ -20,8 +20,8 @@ impl FieldBlock {
         Self(encoder.finish().into())
     }
 
-    /// Encodes a section whose memory is never freed. So the clones need no reference count, for which the workers
-    /// would compete.
+    /// Encodes a section whose memory is never freed. So the clones need no reference count, for which the
+    /// workers would compete.
     #[must_use]
     pub fn forever(fields: &[(&str, &str)]) -> Self {
         let block: &'static [u8] = Vec::leak(Self::new(fields).0.into());

@@ -28,7 +28,8 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const SHUTDOWN_PING: [u8; 8] = *b"draining";
 /// The last stream identifier of a GOAWAY that does not refuse any stream yet (RFC 9113 section 6.8).
 const NO_LAST_STREAM: u32 = 0x7fff_ffff;
-/// The event queue is kept up to this capacity. It grows beyond that if a client sends many small frames at once.
+/// The event queue is kept up to this capacity. It grows beyond that if a client sends many small frames at
+/// once.
 const KEPT_EVENTS: usize = 256;
 /// An estimate of the memory that an open stream needs for its state, its list entries and its field blocks.
 const STREAM_BYTES: usize = 1024;
@@ -55,8 +56,8 @@ pub(super) enum ShutdownStage {
     Deferred {
         until: Instant,
     },
-    /// The server has announced the shutdown. It still accepts requests, because the client may have sent them before
-    /// it received the announcement.
+    /// The server has announced the shutdown. It still accepts requests, because the client may have sent
+    /// them before it received the announcement.
     Announced {
         until: Instant,
     },
@@ -114,8 +115,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Creates the state of an accepted connection. The server sends its SETTINGS after the client's preface, so that
-    /// it can answer a client of HTTP/1.1 in that protocol.
+    /// Creates the state of an accepted connection. The server sends its SETTINGS after the client's preface,
+    /// so that it can answer a client of HTTP/1.1 in that protocol.
     #[must_use]
     pub fn server(config: impl Into<Arc<Http2Config>>, now: Instant) -> Self {
         let config = config.into();
@@ -150,8 +151,9 @@ impl Connection {
         }
     }
 
-    /// Removes the next event. [`Connection::receive`], [`Connection::gather`] and [`Connection::timeout`] can add new
-    /// ones. The owner can handle them later, but the connection refuses requests while too many wait.
+    /// Removes the next event. [`Connection::receive`], [`Connection::gather`] and [`Connection::timeout`]
+    /// can add new ones. The owner can handle them later, but the connection refuses requests while too many
+    /// wait.
     pub fn next_event(&mut self) -> Option<ConnectionEvent> {
         let Some(event) = self.events.pop_front() else {
             if self.events.capacity() > KEPT_EVENTS {
@@ -196,8 +198,9 @@ impl Connection {
         self.streams.len()
     }
 
-    /// Estimates the memory that the connection uses because of its peer, in bytes: for unread responses, requests that
-    /// the owner has not handled, incomplete frames and field blocks, and the state of each open stream.
+    /// Estimates the memory that the connection uses because of its peer, in bytes: for unread responses,
+    /// requests that the owner has not handled, incomplete frames and field blocks, and the state of each
+    /// open stream.
     #[must_use]
     pub fn estimated_bytes(&self) -> usize {
         let block = self.block.as_ref().map_or(0, |block| block.held_bytes());
@@ -206,8 +209,8 @@ impl Connection {
         self.queued + control + received + self.partial.len() + block + self.streams.len() * STREAM_BYTES
     }
 
-    /// The memory that the connection uses, in bytes, without the bodies of requests and responses. This is for tests,
-    /// because it takes longer than [`Connection::estimated_bytes`].
+    /// The memory that the connection uses, in bytes, without the bodies of requests and responses. This is
+    /// for tests, because it takes longer than [`Connection::estimated_bytes`].
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         let block = self.block.as_ref().map_or(0, |block| block.held_bytes());
@@ -225,8 +228,8 @@ impl Connection {
             + self.stalls.held_bytes()
     }
 
-    /// Like [`Connection::shutdown`], but lets a new connection send one request first. A client whose first call gets
-    /// only a GOAWAY may fail instead of connecting again.
+    /// Like [`Connection::shutdown`], but lets a new connection send one request first. A client whose first
+    /// call gets only a GOAWAY may fail instead of connecting again.
     pub(crate) fn shutdown_after_first_request(&mut self, now: Instant) {
         let is_new = self.last_stream == 0 && self.shutdown_stage == ShutdownStage::Running;
         // A connection that has never had a stream is idle since it was opened.
@@ -237,8 +240,8 @@ impl Connection {
         }
     }
 
-    /// Starts a graceful shutdown (RFC 9113 section 6.8): sends GOAWAY, accepts requests for about one more round trip,
-    /// and closes the connection after its last stream.
+    /// Starts a graceful shutdown (RFC 9113 section 6.8): sends GOAWAY, accepts requests for about one more
+    /// round trip, and closes the connection after its last stream.
     pub fn shutdown(&mut self, now: Instant) {
         self.now = now;
         let has_begun =

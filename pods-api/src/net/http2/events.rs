@@ -4,8 +4,8 @@ use bytes::{Buf, Bytes};
 
 use super::error::ErrorCode;
 
-/// Identifies a stream of a connection, also after it has closed. Contains the slot, so that finding the stream needs
-/// no search.
+/// Identifies a stream of a connection, also after it has closed. Contains the slot, so that finding the
+/// stream needs no search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId {
     pub(super) number: u32,
@@ -38,18 +38,19 @@ pub enum ConnectionEvent {
         /// Whether the request has no body.
         end_stream: bool,
     },
-    /// A part of a request's body has arrived, or the request has ended. The bytes use up the flow-control windows
-    /// until the owner calls [`Connection::consume`](super::Connection::consume).
+    /// A part of a request's body has arrived, or the request has ended. The bytes use up the flow-control
+    /// windows until the owner calls [`Connection::consume`](super::Connection::consume).
     Data {
         /// The request's stream.
         stream: StreamId,
         /// The bytes. Empty only with `end_stream`.
         data: Bytes,
-        /// Whether the request has ended. It can have ended with trailers, which the connection checks and drops.
+        /// Whether the request has ended. It can have ended with trailers, which the connection checks and
+        /// drops.
         end_stream: bool,
     },
-    /// The stream of a request was reset, by the peer or because the peer has violated a rule. It is closed now. If the
-    /// peer has not read the response, the code is [`ErrorCode::ENHANCE_YOUR_CALM`].
+    /// The stream of a request was reset, by the peer or because the peer has violated a rule. It is closed
+    /// now. If the peer has not read the response, the code is [`ErrorCode::ENHANCE_YOUR_CALM`].
     Reset {
         /// The stream.
         stream: StreamId,
@@ -62,8 +63,8 @@ pub enum ConnectionEvent {
         /// The stream.
         stream: StreamId,
     },
-    /// The connection and all its streams have closed. This is the last event. Gather once more, to send the reason to
-    /// the peer.
+    /// The connection and all its streams have closed. This is the last event. Gather once more, to send the
+    /// reason to the peer.
     ConnectionClosed {
         /// The reason. [`ErrorCode::NO_ERROR`] if there was no error.
         code: ErrorCode,

@@ -1,8 +1,8 @@
 //! Classifies header fields, and finds malformed ones (RFC 9113 section 8.2).
 //!
-//! Accepts any value of `:authority` and `host`. Clients on a UNIX socket send the socket's path there, plain or
-//! percent-encoded, and the server does not use it. h2 rejects such requests, so clients in C++ and Java cannot call
-//! servers that use h2.
+//! Accepts any value of `:authority` and `host`. Clients on a UNIX socket send the socket's path there, plain
+//! or percent-encoded, and the server does not use it. h2 rejects such requests, so clients in C++ and Java
+//! cannot call servers that use h2.
 
 /// The class of a header field. The decoder stores it with the table entry of the field, see
 /// [`FieldSink::Mark`](super::hpack::FieldSink::Mark).
@@ -31,7 +31,8 @@ impl FieldClass {
                 return Self::Malformed;
             }
             b"te" if value != b"trailers" => return Self::Malformed,
-            // Rejects unknown pseudo-header fields, too, because of their colon. `:protocol` would need a setting.
+            // Rejects unknown pseudo-header fields, too, because of their colon. `:protocol` would need a
+            // setting.
             _ if !name.is_empty() && name.iter().all(|byte| is_name_byte(*byte)) => Self::Regular,
             _ => return Self::Malformed,
         };
@@ -51,7 +52,8 @@ fn is_padded(value: &[u8]) -> bool {
     matches!(value, [b' ' | b'\t', ..] | [.., b' ' | b'\t'])
 }
 
-/// Whether a name can contain this byte: a token (RFC 9110 section 5.6.2) without upper case (RFC 9113 section 8.2.1).
+/// Whether a name can contain this byte: a token (RFC 9110 section 5.6.2) without upper case (RFC 9113
+/// section 8.2.1).
 fn is_name_byte(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'!' | b'#' | b'$' | b'%' | b'&' | b'\'' | b'*'
         | b'+' | b'^' | b'`' | b'|' | b'~')

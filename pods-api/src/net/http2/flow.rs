@@ -25,8 +25,8 @@ impl SendWindow {
         self.0 -= bytes as i32;
     }
 
-    /// Changes the window because of a WINDOW_UPDATE or SETTINGS_INITIAL_WINDOW_SIZE. Returns false if the window would
-    /// exceed its maximum.
+    /// Changes the window because of a WINDOW_UPDATE or SETTINGS_INITIAL_WINDOW_SIZE. Returns false if the
+    /// window would exceed its maximum.
     #[must_use]
     pub(crate) fn change(&mut self, difference: i64) -> bool {
         // The sum cannot be below `i32::MIN`, because SETTINGS shrink the window by at most 2^31-1.
@@ -65,8 +65,9 @@ impl ReceiveWindow {
         self.size - self.available - self.consumed
     }
 
-    /// Counts consumed bytes. When they are half of the window, returns the increment for a WINDOW_UPDATE. So a small
-    /// request needs no WINDOW_UPDATE, and a peer that sends much gets one before it has used up the window.
+    /// Counts consumed bytes. When they are half of the window, returns the increment for a WINDOW_UPDATE. So
+    /// a small request needs no WINDOW_UPDATE, and a peer that sends much gets one before it has used up the
+    /// window.
     pub(crate) fn consume(&mut self, bytes: u32) -> Option<u32> {
         self.consumed += bytes;
         if self.consumed == 0 || self.consumed < self.size / 2 {

@@ -7,7 +7,8 @@ use super::field_class::FieldClass;
 use super::hpack::FieldSink;
 use super::writer;
 
-/// What each field adds to the size of a header list in addition to its name and value (RFC 9113 section 6.5.2).
+/// What each field adds to the size of a header list in addition to its name and value (RFC 9113 section
+/// 6.5.2).
 const FIELD_OVERHEAD: usize = 32;
 
 /// What a field block is expected to contain.
@@ -30,7 +31,8 @@ pub(super) enum DecodedBlock {
     Malformed,
 }
 
-/// Collects the fields of one block in a buffer: first the values of the pseudo-header fields, then the regular fields.
+/// Collects the fields of one block in a buffer: first the values of the pseudo-header fields, then the
+/// regular fields.
 #[derive(Debug)]
 pub(super) struct FieldCollector<'a> {
     kind: BlockKind,
@@ -80,7 +82,8 @@ impl<'a> FieldCollector<'a> {
         }
     }
 
-    /// Returns the request if it has the pseudo-header fields that section 8.3.1, or 8.5 for CONNECT, requires.
+    /// Returns the request if it has the pseudo-header fields that section 8.3.1, or 8.5 for CONNECT,
+    /// requires.
     fn into_request(self, arena: &mut BytesMut) -> Option<RequestHead> {
         let method = self.method?;
         let path = self.path.unwrap_or_default();

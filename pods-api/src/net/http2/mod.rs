@@ -1,8 +1,10 @@
-//! The server side of an HTTP/2 connection (RFC 9113) with HPACK (RFC 7541). Does no I/O, and does not depend on gRPC.
+//! The server side of an HTTP/2 connection (RFC 9113) with HPACK (RFC 7541). Does no I/O, and does not depend
+//! on gRPC.
 //!
-//! The owner passes received bytes to [`Connection::receive`], handles the events of [`Connection::next_event`],
-//! responds with the `send_*` methods, and moves frames into the socket's queue with [`Connection::gather`]. A
-//! connection belongs to one worker thread. [`Http2Config`] limits the memory and the time that a peer can use.
+//! The owner passes received bytes to [`Connection::receive`], handles the events of
+//! [`Connection::next_event`], responds with the `send_*` methods, and moves frames into the socket's queue
+//! with [`Connection::gather`]. A connection belongs to one worker thread. [`Http2Config`] limits the memory
+//! and the time that a peer can use.
 
 mod block;
 mod config;

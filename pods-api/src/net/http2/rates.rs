@@ -1,8 +1,9 @@
-//! Limits the rates of frames that cost the server more than the client (RFC 9113 section 10.5), with token buckets.
+//! Limits the rates of frames that cost the server more than the client (RFC 9113 section 10.5), with token
+//! buckets.
 //!
-//! Responses add tokens to a bucket. A gRPC client sends a PING for each batch of DATA to measure the bandwidth, and a
-//! WINDOW_UPDATE whenever it has read some of the DATA. So a busy connection receives thousands of both per second.
-//! From a client that reads no responses, as many frames are an attack.
+//! Responses add tokens to a bucket. A gRPC client sends a PING for each batch of DATA to measure the
+//! bandwidth, and a WINDOW_UPDATE whenever it has read some of the DATA. So a busy connection receives
+//! thousands of both per second. From a client that reads no responses, as many frames are an attack.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +47,8 @@ impl FrameMeter {
         Self { interval, capacity: interval * limit.burst, full_at: now, credit: 0, credit_limit }
     }
 
-    /// Takes a token for a received frame. If there is none, returns an error that closes the connection for `reason`.
+    /// Takes a token for a received frame. If there is none, returns an error that closes the connection for
+    /// `reason`.
     pub(crate) fn take(&mut self, now: Instant, reason: &'static str) -> Result<(), ConnectionError> {
         if self.credit > 0 {
             self.credit -= 1;

@@ -1,6 +1,7 @@
 //! Receives bytes, splits them into frames, and handles each frame (RFC 9113 section 6).
 //!
-//! A frame that has arrived completely is handled without a copy. Only the beginning of an incomplete frame is stored.
+//! A frame that has arrived completely is handled without a copy. Only the beginning of an incomplete frame
+//! is stored.
 
 use std::time::Instant;
 
@@ -25,7 +26,8 @@ const HTTP1_ANSWER: &[u8] = b"HTTP/1.1 505 HTTP Version Not Supported\r\n\
     this socket speaks gRPC over HTTP/2 with prior knowledge (no TLS)\n";
 
 impl Connection {
-    /// Receives bytes, split anywhere. If the peer has made an error, queues a GOAWAY frame and closes the connection.
+    /// Receives bytes, split anywhere. If the peer has made an error, queues a GOAWAY frame and closes the
+    /// connection.
     pub fn receive(&mut self, bytes: &[u8], now: Instant) {
         self.now = now;
         if self.phase == ConnectionPhase::Closed {
@@ -112,7 +114,8 @@ impl Connection {
         Ok(after_frame)
     }
 
-    /// Reads a frame header. Rejects a frame that is too large before any of its payload is stored (section 4.2).
+    /// Reads a frame header. Rejects a frame that is too large before any of its payload is stored (section
+    /// 4.2).
     fn frame_header(&self, bytes: &[u8; HEADER_LEN]) -> Result<FrameHeader, ConnectionError> {
         let header = FrameHeader::parse(bytes);
         if header.length > self.config.max_frame_size as usize {
@@ -164,8 +167,8 @@ impl Connection {
         self.meters.resets.take(self.now, "too many resets")
     }
 
-    /// Resets a stream because the peer has violated a rule on it (section 5.4.2). Counts the reset as if the peer had
-    /// sent it, because the peer can cause it just as easily.
+    /// Resets a stream because the peer has violated a rule on it (section 5.4.2). Counts the reset as if the
+    /// peer had sent it, because the peer can cause it just as easily.
     pub(super) fn stream_error(&mut self, number: u32, code: ErrorCode) -> Result<(), ConnectionError> {
         self.count_reset()?;
         frame::append_reset(&mut self.send.control, number, code);
@@ -184,8 +187,8 @@ impl Connection {
         self.close_stream(stream, end);
     }
 
-    /// Finds the stream of a frame. `None` if the stream has closed. Fails if the client has never opened it (section
-    /// 5.1).
+    /// Finds the stream of a frame. `None` if the stream has closed. Fails if the client has never opened it
+    /// (section 5.1).
     fn stream_of(&self, header: FrameHeader) -> Result<Option<StreamId>, ConnectionError> {
         let number = header.stream;
         if number == 0 {
@@ -219,7 +222,8 @@ impl Connection {
         }
 
         let is_reported = open.is_reported;
-        // The owner receives neither padding nor data of a stream that was not reported, so it cannot consume them.
+        // The owner receives neither padding nor data of a stream that was not reported, so it cannot consume
+        // them.
         let reported_len = if is_reported { data.len() } else { 0 };
         self.consume(stream, payload.len() - reported_len);
 
@@ -345,8 +349,8 @@ impl Connection {
         }
     }
 
-    /// Handles the announcement that the client makes no more requests: finishes the open ones, and then closes the
-    /// connection.
+    /// Handles the announcement that the client makes no more requests: finishes the open ones, and then
+    /// closes the connection.
     fn goaway(&mut self, payload: &[u8]) -> Result<(), ConnectionError> {
         if payload.len() < 8 {
             return Err(ConnectionError::frame_size("a GOAWAY frame is shorter than eight bytes"));

@@ -12,8 +12,8 @@ use super::frame::{self, FrameHeader, flag};
 use super::headers::{BlockKind, DecodedBlock, FieldCollector};
 use super::streams::{Stream, StreamEnd};
 
-/// The largest field block that the connection stores, as a multiple of the limit for header lists. The connection
-/// closes at a larger one, because it would have to store that block only to reject the request.
+/// The largest field block that the connection stores, as a multiple of the limit for header lists. The
+/// connection closes at a larger one, because it would have to store that block only to reject the request.
 const BLOCK_FACTOR: usize = 4;
 
 /// The buffer for decoded fields is kept for the next block up to this size.
@@ -80,8 +80,8 @@ impl Connection {
         if payload.len() < 1024 { self.count_no_op_frame() } else { Ok(()) }
     }
 
-    /// Handles a complete field block. Always decodes it, even if the result is not needed, to keep the compression
-    /// state correct.
+    /// Handles a complete field block. Always decodes it, even if the result is not needed, to keep the
+    /// compression state correct.
     fn field_block(&mut self, number: u32, end_stream: bool, block: &[u8]) -> Result<(), ConnectionError> {
         if number > self.last_stream {
             self.last_stream = number;

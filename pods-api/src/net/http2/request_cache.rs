@@ -1,8 +1,8 @@
 //! Recognizes requests with the same header section as the one before.
 //!
-//! A client that repeats a call sends the same few bytes: indices into the dynamic table. They mean the same as before
-//! if the table has not changed. Then the connection uses the result of the last request and does not decode the block.
-//! This saves a third of the instructions of a small call.
+//! A client that repeats a call sends the same few bytes: indices into the dynamic table. They mean the same
+//! as before if the table has not changed. Then the connection uses the result of the last request and does
+//! not decode the block. This saves a third of the instructions of a small call.
 
 use bytes::Bytes;
 
@@ -15,7 +15,8 @@ const MAX_BLOCK: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct RequestCache {
     block: Vec<u8>,
-    /// The state of the dynamic table when the block arrived, see [`Decoder::generation`](super::hpack::Decoder).
+    /// The state of the dynamic table when the block arrived, see
+    /// [`Decoder::generation`](super::hpack::Decoder).
     generation: u64,
     request: Option<RequestHead>,
 }

@@ -29,8 +29,8 @@ impl Connection {
         self.queue(stream, SendItem::Headers(fields.into_bytes()), end_stream)
     }
 
-    /// Queues a part of a response's body. The connection sends it when the windows allow it, and copies it only if it
-    /// is small.
+    /// Queues a part of a response's body. The connection sends it when the windows allow it, and copies it
+    /// only if it is small.
     ///
     /// # Errors
     /// If the stream has closed, or its end is already queued.
@@ -102,8 +102,8 @@ impl Connection {
         }
     }
 
-    /// Moves frames that can be sent now into `out`, until it has about `budget` bytes: first control frames, then
-    /// those of the streams in turn.
+    /// Moves frames that can be sent now into `out`, until it has about `budget` bytes: first control frames,
+    /// then those of the streams in turn.
     pub fn gather(&mut self, out: &mut Outgoing, budget: usize, now: Instant) {
         self.now = now;
         let mut buffer = std::mem::take(&mut self.send.buffer);
@@ -159,7 +159,8 @@ impl Connection {
         }
     }
 
-    /// Closes a stream after its response. If its request is incomplete, asks the peer to stop (RFC 9113 section 8.1).
+    /// Closes a stream after its response. If its request is incomplete, asks the peer to stop (RFC 9113
+    /// section 8.1).
     fn end_stream(&mut self, id: StreamId) {
         let is_receiving = self.streams.get(id).is_some_and(|stream| stream.is_receiving);
         if is_receiving {

@@ -1,8 +1,9 @@
-//! Decides which streams may send, in which order, and writes their queues as frames (RFC 9113 sections 5.2 and 6.9).
+//! Decides which streams may send, in which order, and writes their queues as frames (RFC 9113 sections 5.2
+//! and 6.9).
 //!
-//! Streams take turns, one DATA frame each. If the window of a stream is used up, the stream has no turns until the
-//! peer opens that window. If only the connection's window is used up, the stream waits in a list until the peer opens
-//! that.
+//! Streams take turns, one DATA frame each. If the window of a stream is used up, the stream has no turns
+//! until the peer opens that window. If only the connection's window is used up, the stream waits in a list
+//! until the peer opens that.
 
 use std::collections::VecDeque;
 
@@ -18,15 +19,17 @@ use super::streams::{SendItem, SendState, Stream, Streams};
 use super::writer::FrameWriter;
 use crate::net::transport::ShortQueue;
 
-/// The most bytes that a stream sends in one turn, even if the peer allows larger frames, because other streams wait.
+/// The most bytes that a stream sends in one turn, even if the peer allows larger frames, because other
+/// streams wait.
 const MAX_TURN: usize = 64 << 10;
 
 /// The most closed streams in the two lists. When there are more, the sender removes them.
 const MAX_STALE: usize = 256;
 
-/// The payload of the PING with which grpc-go estimates the bandwidth. It sends one after each response, unless the last
-/// one is unanswered, and sets no time limit for it. So the answer waits for [`PING_DELAY_WRITES`], or until data has to
-/// wait. That saves most PINGs with their wake-ups. Keepalives have another payload.
+/// The payload of the PING with which grpc-go estimates the bandwidth. It sends one after each response,
+/// unless the last one is unanswered, and sets no time limit for it. So the answer waits for
+/// [`PING_DELAY_WRITES`], or until data has to wait. That saves most PINGs with their wake-ups. Keepalives
+/// have another payload.
 pub(super) const BANDWIDTH_PING: [u8; 8] = [2, 4, 16, 16, 9, 14, 7, 7];
 pub(super) const PING_DELAY_WRITES: u8 = 16;
 
@@ -74,7 +77,8 @@ impl Sender {
         SendWindow::new(self.peer.initial_window)
     }
 
-    /// Applies the peer's SETTINGS. A new initial window also changes the windows of open streams (section 6.9.2).
+    /// Applies the peer's SETTINGS. A new initial window also changes the windows of open streams (section
+    /// 6.9.2).
     pub(super) fn apply_settings(
         &mut self,
         payload: &[u8],
@@ -135,8 +139,9 @@ impl Sender {
         !self.ready.is_empty()
     }
 
-    /// Counts a stream that closes while it is in one of the lists. Removes closed streams from the lists when there
-    /// are many. Otherwise, the lists would grow if a peer opened and reset streams without reading anything.
+    /// Counts a stream that closes while it is in one of the lists. Removes closed streams from the lists
+    /// when there are many. Otherwise, the lists would grow if a peer opened and reset streams without
+    /// reading anything.
     pub(super) fn count_closed(&mut self, state: SendState, streams: &Streams) {
         if matches!(state, SendState::Ready | SendState::Starved) {
             self.stale += 1;
@@ -166,8 +171,9 @@ impl Sender {
         self.stale = 0;
     }
 
-    /// Writes one DATA frame of a stream and the field blocks around it. If the queue has more, adds the stream to the
-    /// list where it waits for its next turn. If the queue is empty and the stream is ending, END_STREAM was sent.
+    /// Writes one DATA frame of a stream and the field blocks around it. If the queue has more, adds the
+    /// stream to the list where it waits for its next turn. If the queue is empty and the stream is ending,
+    /// END_STREAM was sent.
     pub(super) fn take_turn(
         &mut self,
         id: StreamId,
@@ -201,7 +207,8 @@ impl Sender {
                     let end_stream = stream.queue.len() == 1 && stream.is_ending;
                     self.write_block(number, block, end_stream, writer);
                     stream.queue.pop_front();
-                    // gRPC clients may send a PING for each frame that they receive, to estimate the bandwidth.
+                    // gRPC clients may send a PING for each frame that they receive, to estimate the
+                    // bandwidth.
                     meters.pings.earn(1);
                 }
                 Some(_) if has_sent_data => return SendState::Ready,
@@ -216,8 +223,8 @@ impl Sender {
                     has_sent_data = true;
 
                     meters.pings.earn(1);
-                    // The client opens the windows of the stream and of the connection again, perhaps after each
-                    // kilobyte that it reads.
+                    // The client opens the windows of the stream and of the connection again, perhaps after
+                    // each kilobyte that it reads.
                     let kilobytes = (frame.length / 1024) as u32;
                     meters.window_updates.earn(4 + 2 * kilobytes);
                 }

@@ -45,8 +45,9 @@ pub(crate) struct PeerSettings {
     /// The send window of a new stream.
     pub(crate) initial_window: u32,
     pub(crate) max_frame_size: u32,
-    /// Whether the next field block must begin with a table size update, because the peer has made its dynamic table
-    /// smaller (RFC 7541 section 4.2). This server does not use the table, but must confirm the change.
+    /// Whether the next field block must begin with a table size update, because the peer has made its
+    /// dynamic table smaller (RFC 7541 section 4.2). This server does not use the table, but must confirm the
+    /// change.
     pub(crate) must_shrink_table: bool,
 }
 

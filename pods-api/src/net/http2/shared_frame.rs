@@ -10,14 +10,15 @@ const FIRST_STREAM: u32 = 1;
 
 /// A complete DATA frame, encoded once for all connections that send its payload.
 ///
-/// Its header has the number of a connection's first stream, because most clients open their watch there. So the first
-/// stream sends the frame unchanged. Other streams write their own header, and send only the payload.
+/// Its header has the number of a connection's first stream, because most clients open their watch there. So
+/// the first stream sends the frame unchanged. Other streams write their own header, and send only the
+/// payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedFrame(Bytes);
 
 impl SharedFrame {
-    /// Copies the parts of the payload into a frame. `None` if sharing it would save nothing: connections copy small
-    /// payloads anyway, and have to split large ones.
+    /// Copies the parts of the payload into a frame. `None` if sharing it would save nothing: connections
+    /// copy small payloads anyway, and have to split large ones.
     #[must_use]
     pub fn new(parts: &[Bytes]) -> Option<Self> {
         let length = parts.iter().map(Bytes::len).sum();

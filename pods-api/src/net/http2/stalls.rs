@@ -1,8 +1,10 @@
-//! Finds responses that the peer does not read. Otherwise, the server could have to store them forever (CVE-2019-9517).
+//! Finds responses that the peer does not read. Otherwise, the server could have to store them forever
+//! (CVE-2019-9517).
 //!
-//! If a stream still has data to send after its turn, [`StallChecks`] schedules a check. If the end of the response was
-//! already queued then, everything must be sent when the check is due. If the response continues, such as a watch, at
-//! least one whole part of its body must be sent by then, but the stream may fail a few checks in a row.
+//! If a stream still has data to send after its turn, [`StallChecks`] schedules a check. If the end of the
+//! response was already queued then, everything must be sent when the check is due. If the response
+//! continues, such as a watch, at least one whole part of its body must be sent by then, but the stream may
+//! fail a few checks in a row.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -60,7 +62,8 @@ impl StallChecks {
         self.checks.front().map(|check| check.since)
     }
 
-    /// Runs the checks that were scheduled at `since` or before. Returns the streams whose responses must end.
+    /// Runs the checks that were scheduled at `since` or before. Returns the streams whose responses must
+    /// end.
     pub(super) fn check(&mut self, since: Instant, now: Instant, streams: &mut Streams) -> Vec<StreamId> {
         let mut stalled = Vec::new();
         while let Some(check) = self.checks.pop_front_if(|check| check.since <= since) {

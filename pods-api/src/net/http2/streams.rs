@@ -74,7 +74,8 @@ pub(crate) struct Stream {
     number: u32,
     /// Whether the peer can send more, because it has not sent END_STREAM.
     pub(crate) is_receiving: bool,
-    /// Whether the owner has received the request. It does not receive requests whose header section is too large.
+    /// Whether the owner has received the request. It does not receive requests whose header section is too
+    /// large.
     pub(crate) is_reported: bool,
     /// Whether the last item in the queue ends the stream.
     pub(crate) is_ending: bool,
@@ -264,8 +265,8 @@ impl Streams {
     }
 }
 
-/// Hashes stream numbers. A client that chooses numbers with equal hashes only slows down its own connection, which has
-/// at most a thousand streams.
+/// Hashes stream numbers. A client that chooses numbers with equal hashes only slows down its own connection,
+/// which has at most a thousand streams.
 #[derive(Debug, Default)]
 struct NumberHasher(u64);
 
@@ -277,8 +278,8 @@ impl Hasher for NumberHasher {
     }
 
     fn write_u32(&mut self, number: u32) {
-        // Multiplying by the golden ratio spreads consecutive numbers over the high bits. The hash map also uses the
-        // low ones, so fold the high bits onto these.
+        // Multiplying by the golden ratio spreads consecutive numbers over the high bits. The hash map also
+        // uses the low ones, so fold the high bits onto these.
         let product = (self.0 ^ u64::from(number)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.0 = product ^ product >> 32;
     }

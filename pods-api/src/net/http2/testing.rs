@@ -239,8 +239,8 @@ impl Client {
         fields.0
     }
 
-    /// The code of the GOAWAY that ended the connection. Checks that the connection reported the same code to its
-    /// owner.
+    /// The code of the GOAWAY that ended the connection. Checks that the connection reported the same code to
+    /// its owner.
     #[track_caller]
     pub(crate) fn closed_with(&mut self) -> ErrorCode {
         let reported = match self.events().pop() {
@@ -255,8 +255,8 @@ impl Client {
         reported
     }
 
-    /// The code of the RST_STREAM that the server sends on a stream. Checks that it sends nothing else, and that the
-    /// connection is open.
+    /// The code of the RST_STREAM that the server sends on a stream. Checks that it sends nothing else, and
+    /// that the connection is open.
     #[track_caller]
     pub(crate) fn reset_with(&mut self, stream: u32) -> ErrorCode {
         let output = self.output();

@@ -8,7 +8,8 @@ use crate::net::transport::Outgoing;
 const BUFFER_SIZE: usize = 4096;
 /// The size of further buffers, if one is not enough. They are not kept.
 const BURST_BUFFER_SIZE: usize = 16 << 10;
-/// Parts up to this size are copied. A copy costs less than another chunk would, in this process and in the kernel.
+/// Parts up to this size are copied. A copy costs less than another chunk would, in this process and in the
+/// kernel.
 pub(super) const COPY_LIMIT: usize = 1024;
 
 /// Writes frames to an [`Outgoing`].
@@ -76,8 +77,8 @@ impl<'a> FrameWriter<'a> {
     }
 }
 
-/// Copies bytes into shared memory. Small copies share an allocation. When all of them have been dropped, the next
-/// copies use the allocation again.
+/// Copies bytes into shared memory. Small copies share an allocation. When all of them have been dropped, the
+/// next copies use the allocation again.
 pub(super) fn copy_into(arena: &mut BytesMut, bytes: &[u8]) -> Bytes {
     if bytes.is_empty() {
         return Bytes::new();

@@ -1,15 +1,15 @@
 //! Accepts clients, and distributes them over the workers.
 //!
-//! The first worker accepts for all. If each worker polled the listening socket, the kernel would always wake the same
-//! one first, and that worker would get most connections. So the accepting worker gives each connection to the worker
-//! with the fewest.
+//! The first worker accepts for all. If each worker polled the listening socket, the kernel would always wake
+//! the same one first, and that worker would get most connections. So the accepting worker gives each
+//! connection to the worker with the fewest.
 //!
-//! It accepts one client in each round of its loop. So clients that connect in large numbers do not delay connected
-//! ones, and those that wait need no descriptors of the server.
+//! It accepts one client in each round of its loop. So clients that connect in large numbers do not delay
+//! connected ones, and those that wait need no descriptors of the server.
 //!
-//! At `--max-connections`, it accepts and refuses clients, so that they get an error instead of a timeout. Without free
-//! descriptors or memory, it leaves them in the backlog: such a shortage usually passes quickly, and a refused gRPC
-//! client would back off for up to two minutes.
+//! At `--max-connections`, it accepts and refuses clients, so that they get an error instead of a timeout.
+//! Without free descriptors or memory, it leaves them in the backlog: such a shortage usually passes quickly,
+//! and a refused gRPC client would back off for up to two minutes.
 
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
@@ -23,8 +23,8 @@ use rustix::net::SocketFlags;
 use super::driver::Driver;
 use super::state::ReactorState;
 
-/// How often to try again when there are no descriptors or no memory. The worker also tries again as soon as a
-/// connection closes. The interval is for descriptors and memory that other parts of the process release.
+/// How often to try again when there are no descriptors or no memory. The worker also tries again as soon as
+/// a connection closes. The interval is for descriptors and memory that other parts of the process release.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The least time between two warnings that accepting is paused.
@@ -40,10 +40,11 @@ pub(super) struct ClientAcceptor {
     is_listening: bool,
     /// Whether clients may be waiting.
     pub(super) has_clients: bool,
-    /// When to call [`ClientAcceptor::accept`] again, while accepting is paused. Clients wait in the backlog until
-    /// then.
+    /// When to call [`ClientAcceptor::accept`] again, while accepting is paused. Clients wait in the backlog
+    /// until then.
     pub(super) retry_at: Option<Instant>,
-    /// The worker to consider first for the next connection, so that workers with equally many connections take turns.
+    /// The worker to consider first for the next connection, so that workers with equally many connections
+    /// take turns.
     next_worker: usize,
     /// When the last warning about a pause was logged.
     warned_at: Option<Instant>,
@@ -52,7 +53,8 @@ pub(super) struct ClientAcceptor {
 #[derive(Debug)]
 struct ListeningSocket {
     socket: Arc<OwnedFd>,
-    /// Whether another socket has replaced this one, which then is only kept for the clients that already wait.
+    /// Whether another socket has replaced this one, which then is only kept for the clients that already
+    /// wait.
     is_replaced: bool,
 }
 
@@ -103,7 +105,8 @@ impl ClientAcceptor {
             tracing::debug!(%error, "could not stop listening");
         }
         self.state.set_accepting(false);
-        // Pairs with the acquire load in `Reactor::stop_accepting`: all accepted sockets are with their workers.
+        // Pairs with the acquire load in `Reactor::stop_accepting`: all accepted sockets are with their
+        // workers.
         self.state.has_stopped_accepting.store(true, Ordering::Release);
     }
 
@@ -181,8 +184,8 @@ impl ClientAcceptor {
         }
 
         self.state.workers[0].counters.accept_pauses.add(1);
-        // At the limit, each connection that closes lets another one in. This ends one pause and starts the next, so do
-        // not warn each time.
+        // At the limit, each connection that closes lets another one in. This ends one pause and starts the
+        // next, so do not warn each time.
         let is_warning_due = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
         if is_warning_due {
             self.warned_at = Some(now);
@@ -194,8 +197,8 @@ impl ClientAcceptor {
         }
     }
 
-    /// Chooses the worker for an accepted connection, and counts the connection there. `None` if there are too many
-    /// connections. Close the new one then, so that its client does not wait for a timeout.
+    /// Chooses the worker for an accepted connection, and counts the connection there. `None` if there are
+    /// too many connections. Close the new one then, so that its client does not wait for a timeout.
     pub(super) fn choose_worker(&mut self) -> Option<usize> {
         let counters = &self.state.workers[0].counters;
         counters.accepted.add(1);

@@ -1,14 +1,14 @@
 //! Limits the work that a worker does for one caller before it serves other callers.
 //!
-//! A caller can have hundreds of connections, and a thousand calls on each. In each round, the worker serves a caller
-//! until the caller's budget is spent, and continues in the next round. So a connection waits until each other caller
-//! has spent at most one budget.
+//! A caller can have hundreds of connections, and a thousand calls on each. In each round, the worker serves
+//! a caller until the caller's budget is spent, and continues in the next round. So a connection waits until
+//! each other caller has spent at most one budget.
 //!
-//! The unit is one byte of a response. Copying a whole budget into a socket takes about 60 µs. Other work costs as many
-//! units as the worker could send bytes in the same time.
+//! The unit is one byte of a response. Copying a whole budget into a socket takes about 60 µs. Other work
+//! costs as many units as the worker could send bytes in the same time.
 
-/// Identifies the caller of a connection: a pod, a program of root on the host, or another user. All connections of a
-/// caller share a budget.
+/// Identifies the caller of a connection: a pod, a program of root on the host, or another user. All
+/// connections of a caller share a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallerId(pub usize);
 

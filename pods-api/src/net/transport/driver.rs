@@ -72,8 +72,8 @@ pub(super) trait Driver {
     /// The socket of a connection, for its options.
     fn socket(&self, slot: Slot) -> BorrowedFd<'_>;
 
-    /// Moves received bytes into `buffer`, which has [`RECEIVE_BYTES`]. Until the worker calls this, the driver
-    /// receives nothing more for the connection, so a peer that sends faster must wait.
+    /// Moves received bytes into `buffer`, which has [`RECEIVE_BYTES`]. Until the worker calls this, the
+    /// driver receives nothing more for the connection, so a peer that sends faster must wait.
     ///
     /// # Errors
     /// Fails if the connection has failed. Remove it then.
@@ -107,8 +107,8 @@ pub(super) trait Driver {
     /// Fails if the driver has failed. Then `wait` fails, too.
     fn submit(&mut self) -> Result<(), Errno>;
 
-    /// Starts the requested operations, and waits until something happens. Waits for at most `timeout`, if there is
-    /// one.
+    /// Starts the requested operations, and waits until something happens. Waits for at most `timeout`, if
+    /// there is one.
     fn wait(&mut self, timeout: Option<Duration>) -> Result<(), Errno>;
 
     /// Reports to `handler` what has happened.
@@ -120,8 +120,8 @@ pub(super) trait Driver {
 
 /// Receives the reports of a driver. The slots are those of connections that have not been removed.
 pub(super) trait Handler {
-    /// Clients may be waiting at a listening socket. The driver does not repeat this report until another client
-    /// connects.
+    /// Clients may be waiting at a listening socket. The driver does not repeat this report until another
+    /// client connects.
     fn on_clients(&mut self);
 
     /// [`Driver::receive`] has something to return.

@@ -1,8 +1,8 @@
 //! The epoll driver, for kernels and containers that do not allow io_uring.
 //!
-//! The driver uses edge-triggered events: epoll reports received bytes once, and the worker reads them when it serves
-//! the connection. The driver asks for writable sockets only after a socket was full. Otherwise, epoll would report an
-//! event each time that a client reads.
+//! The driver uses edge-triggered events: epoll reports received bytes once, and the worker reads them when
+//! it serves the connection. The driver asks for writable sockets only after a socket was full. Otherwise,
+//! epoll would report an event each time that a client reads.
 
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use super::page_send::{PageSender, UnsentBytes};
 /// The most events that one call returns.
 const EVENTS: usize = 1024;
 
-/// The event data of the worker's event descriptor and of listening sockets. The event data of a connection is its
-/// slot, which is smaller.
+/// The event data of the worker's event descriptor and of listening sockets. The event data of a connection
+/// is its slot, which is smaller.
 const NOTIFICATION: u64 = u64::MAX;
 const LISTENING: u64 = u64::MAX - 1;
 
@@ -119,8 +119,8 @@ impl EpollDriver {
         })
     }
 
-    /// Continues with the connections of a driver that has failed. They keep their slots. This driver must not have any
-    /// connections yet.
+    /// Continues with the connections of a driver that has failed. They keep their slots. This driver must
+    /// not have any connections yet.
     pub(super) fn adopt(&mut self, orphans: Vec<OrphanedConnection>) {
         let mut registered = Vec::new();
         for orphan in orphans {
@@ -175,7 +175,8 @@ impl EpollDriver {
             return;
         }
         match socket.send(&mut self.pages, &self.counters) {
-            // Do not update the interest yet, because a connection whose socket was full often has more to send soon.
+            // Do not update the interest yet, because a connection whose socket was full often has more to
+            // send soon.
             Ok(sent) => handler.on_sent(slot, sent, !socket.is_blocked),
             Err(error) => handler.on_end(slot, CloseReason::of_error(error)),
         }
@@ -217,8 +218,8 @@ impl Driver for EpollDriver {
             }
             Ok((_, length)) => {
                 self.counters.bytes_received.add(length);
-                // If the buffer is not full, the socket is empty, and epoll will report the next bytes. But epoll does
-                // not report the end again.
+                // If the buffer is not full, the socket is empty, and epoll will report the next bytes. But
+                // epoll does not report the end again.
                 let has_more = length == buffer.len() || socket.peer != RemoteEnd::Open;
                 Ok(Received::Bytes { length, has_more })
             }
@@ -250,8 +251,8 @@ impl Driver for EpollDriver {
     }
 
     fn remove(&mut self, slot: Slot) {
-        // This closes the only descriptor of the socket, which also removes it from the epoll set. There is no socket
-        // after `detach`, or if `adopt` could not register it.
+        // This closes the only descriptor of the socket, which also removes it from the epoll set. There is
+        // no socket after `detach`, or if `adopt` could not register it.
         self.sockets.try_remove(slot.index());
     }
 

@@ -1,9 +1,9 @@
-//! The listening socket. Binds it without disturbing another server, binds it again if it was deleted, and removes it
-//! at the end.
+//! The listening socket. Binds it without disturbing another server, binds it again if it was deleted, and
+//! removes it at the end.
 //!
-//! A server that already uses the path keeps it. To find such a server, the listener connects to the existing socket.
-//! If two servers start at once, a lock file next to the socket decides between them. The new socket has a temporary
-//! name until it listens and has its final mode, so clients never find an incomplete one.
+//! A server that already uses the path keeps it. To find such a server, the listener connects to the existing
+//! socket. If two servers start at once, a lock file next to the socket decides between them. The new socket
+//! has a temporary name until it listens and has its final mode, so clients never find an incomplete one.
 //!
 //! [`Listener::bind`] and [`Listener::check`] can block on the file system, so workers must not call them.
 
@@ -30,12 +30,13 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use socket_path::{FileId, SocketPath};
 use start_lock::StartLock;
 
-/// The most clients that can wait until the server accepts them. All clients of a node connect at once after a restart
-/// of the server, and a node has fewer than this. The kernel limits the value to `net.core.somaxconn`.
+/// The most clients that can wait until the server accepts them. All clients of a node connect at once after
+/// a restart of the server, and a node has fewer than this. The kernel limits the value to
+/// `net.core.somaxconn`.
 const BACKLOG: i32 = 4096;
 
-/// A socket is stale if it refuses connections for this time. A server that has just bound its socket also refuses
-/// them, but only until it listens.
+/// A socket is stale if it refuses connections for this time. A server that has just bound its socket also
+/// refuses them, but only until it listens.
 const STALE_AFTER: Duration = Duration::from_millis(50);
 
 /// The socket's path and who can connect.
@@ -61,8 +62,8 @@ impl ListenerConfig {
 pub struct Listener {
     path: PathBuf,
     access: SocketAccess,
-    // Dropped before `socket`: while the socket exists, no other file gets its inode number, which identifies the file
-    // to remove.
+    // Dropped before `socket`: while the socket exists, no other file gets its inode number, which identifies
+    // the file to remove.
     files: ListenerFiles,
     socket: Arc<OwnedFd>,
 }
@@ -96,13 +97,13 @@ struct ListenerFiles {
 impl Listener {
     /// Binds the socket and listens.
     ///
-    /// Creates the directory if it is missing, with mode 0750, or 0751 if every user may connect to the socket. Never
-    /// replaces an existing directory, because clients mount it. Replaces a stale socket or an empty directory at
-    /// the socket's path, but no other file.
+    /// Creates the directory if it is missing, with mode 0750, or 0751 if every user may connect to the
+    /// socket. Never replaces an existing directory, because clients mount it. Replaces a stale socket or an
+    /// empty directory at the socket's path, but no other file.
     ///
     /// # Errors
-    /// Fails if another server uses the path, if another file or a symbolic link has this path, or if the file system
-    /// reports an error.
+    /// Fails if another server uses the path, if another file or a symbolic link has this path, or if the
+    /// file system reports an error.
     pub fn bind(config: ListenerConfig) -> Result<Self, BindError> {
         let group = config.group.as_ref().map(SocketGroup::resolve).transpose()?;
         let access = SocketAccess { mode: config.mode, group };
@@ -145,15 +146,16 @@ impl Listener {
         })
     }
 
-    /// Checks whether the path still leads to this socket, and binds a new one if not. Call this every second or two.
-    /// Open connections are not affected.
+    /// Checks whether the path still leads to this socket, and binds a new one if not. Call this every second
+    /// or two. Open connections are not affected.
     ///
     /// # Errors
     /// See [`Listener::bind`]. If another server uses the path, the next call tries again.
     pub fn check(&mut self) -> Result<Option<Rebound>, BindError> {
         let Some(reason) = self.find_loss()? else { return Ok(None) };
         let ListenerFiles { path, lock, .. } = &self.files;
-        // If the lock file was deleted, another server could create and lock a new one. So take the lock again.
+        // If the lock file was deleted, another server could create and lock a new one. So take the lock
+        // again.
         let needs_new_lock = reason == Rebound::DirectoryReplaced || !lock.is_in_place()?;
         let (socket, files) = if needs_new_lock {
             bind(&self.path, self.access)?
@@ -204,8 +206,8 @@ fn bind_at(
     };
 
     let temporary = path.temporary_name();
-    // A server that was killed between bind and rename can have left this file. No running server uses it, because this
-    // one holds the lock.
+    // A server that was killed between bind and rename can have left this file. No running server uses it,
+    // because this one holds the lock.
     path.remove(&temporary);
     let (socket, id) = match create_and_publish(&path, &temporary, access, stale) {
         Ok(published) => published,
@@ -249,8 +251,8 @@ fn create_socket(
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)
         .map_err(failed("create a socket for"))?;
-    // The kernel creates the file with the mode of the socket, without the bits of the umask. So the file never has
-    // more permissions than configured.
+    // The kernel creates the file with the mode of the socket, without the bits of the umask. So the file
+    // never has more permissions than configured.
     rustix::fs::fchmod(&socket, Mode::from_raw_mode(access.mode & 0o600))
         .map_err(failed("set the mode of the socket for"))?;
     rustix::net::bind(&socket, &path.address(temporary)?).map_err(failed("bind"))?;

@@ -1,8 +1,9 @@
-//! Transfers bytes between sockets and protocols: the worker threads, their io_uring and epoll drivers, and the
-//! listening socket.
+//! Transfers bytes between sockets and protocols: the worker threads, their io_uring and epoll drivers, and
+//! the listening socket.
 //!
-//! A [`Reactor`] owns the [`Listener`] and one thread for each worker. A connection stays with one worker until it
-//! closes, so threads share nothing of a connection. Each worker has a driver, which is either an io_uring or epoll.
+//! A [`Reactor`] owns the [`Listener`] and one thread for each worker. A connection stays with one worker
+//! until it closes, so threads share nothing of a connection. Each worker has a driver, which is either an
+//! io_uring or epoll.
 
 mod accept;
 mod budget;

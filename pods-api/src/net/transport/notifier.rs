@@ -1,7 +1,7 @@
 //! Notifies a worker from other threads. This costs a system call only if the worker sleeps.
 //!
-//! Any thread can notify. Several notifications become one if the worker has not handled the first. So a notification
-//! carries no data. The worker looks for new data in logs, queues and states.
+//! Any thread can notify. Several notifications become one if the worker has not handled the first. So a
+//! notification carries no data. The worker looks for new data in logs, queues and states.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -40,14 +40,15 @@ impl WorkerNotifier {
     pub(super) fn notify(&self) {
         let was_sleeping = self.state.notify();
         if was_sleeping {
-            // Nothing reads the count of the eventfd, because the drivers wait for changes of it. The count would
-            // overflow only after many years.
+            // Nothing reads the count of the eventfd, because the drivers wait for changes of it. The count
+            // would overflow only after many years.
             let written = rustix::io::write(&self.event, &1_u64.to_ne_bytes());
             debug_assert_eq!(written, Ok(8));
         }
     }
 
-    /// Returns whether the worker was notified since the last call. Only the worker calls this, after it has slept.
+    /// Returns whether the worker was notified since the last call. Only the worker calls this, after it has
+    /// slept.
     pub(super) fn take_notification(&self) -> bool {
         self.state.take_notification()
     }
@@ -78,8 +79,8 @@ impl Wake for WorkerNotifier {
 impl SleepState {
     /// Returns whether the worker sleeps and the caller must interrupt it.
     fn notify(&self) -> bool {
-        // Release pairs with the acquire in `take_notification`. A swap even if the worker is notified already, because
-        // otherwise the acquire would pair with an earlier write.
+        // Release pairs with the acquire in `take_notification`. A swap even if the worker is notified
+        // already, because otherwise the acquire would pair with an earlier write.
         self.0.swap(NOTIFIED, Ordering::Release) == SLEEPING
     }
 
@@ -93,7 +94,8 @@ impl SleepState {
     }
 
     fn try_sleep(&self) -> bool {
-        // Relaxed, because the worker reads no other data after this. After a failure, `take_notification` acquires.
+        // Relaxed, because the worker reads no other data after this. After a failure, `take_notification`
+        // acquires.
         self.0.compare_exchange(AWAKE, SLEEPING, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 }
@@ -149,9 +151,9 @@ mod loom_models {
 
     use super::*;
 
-    /// Each thread stores a value and notifies the worker, which sleeps only when it may. The values are relaxed, so
-    /// only the notification makes them visible. If a notification is lost or a value is not visible, the worker sleeps
-    /// forever in some interleaving, and loom reports a deadlock.
+    /// Each thread stores a value and notifies the worker, which sleeps only when it may. The values are
+    /// relaxed, so only the notification makes them visible. If a notification is lost or a value is not
+    /// visible, the worker sleeps forever in some interleaving, and loom reports a deadlock.
     fn notifications_make_values_visible(threads: usize) {
         let mut builder = loom::model::Builder::new();
         builder.preemption_bound = Some(3);

@@ -1,8 +1,8 @@
 //! The operations of a ring, and the memory that the kernel uses for them.
 //!
-//! The kernel writes received bytes into a buffer of the connection. For a send it reads the bytes, an array of their
-//! addresses, and a message header. All of this belongs to the connection's [`RingSocket`], which the ring keeps until
-//! the last operation has completed, even if the connection has been removed.
+//! The kernel writes received bytes into a buffer of the connection. For a send it reads the bytes, an array
+//! of their addresses, and a message header. All of this belongs to the connection's [`RingSocket`], which
+//! the ring keeps until the last operation has completed, even if the connection has been removed.
 
 #![allow(unsafe_code, reason = "hands addresses to the kernel")]
 
@@ -18,8 +18,8 @@ use super::driver::{OrphanedConnection, RECEIVE_BYTES, Slot};
 /// The most chunks that one operation sends. An HTTP/2 connection rarely has more to send at a time.
 const VECTORS: usize = 64;
 
-/// IORING_RECVSEND_POLL_FIRST: the kernel waits for bytes before it tries to receive them. When a connection starts to
-/// receive, the client has rarely sent its next request yet, so the attempt would be in vain.
+/// IORING_RECVSEND_POLL_FIRST: the kernel waits for bytes before it tries to receive them. When a connection
+/// starts to receive, the client has rarely sent its next request yet, so the attempt would be in vain.
 const POLL_FIRST: u16 = 1;
 
 /// What a completion belongs to.
@@ -105,8 +105,8 @@ pub(super) struct RingSocket {
     /// Whether a receive is in flight.
     pub(super) is_receiving: bool,
     pub(super) in_flight: InFlight,
-    /// The result of the last receive: the number of bytes in `buffer`, or 0 if the peer has closed its side. `None`
-    /// while a receive is in flight, and after the worker has taken the end.
+    /// The result of the last receive: the number of bytes in `buffer`, or 0 if the peer has closed its side.
+    /// `None` while a receive is in flight, and after the worker has taken the end.
     pub(super) received: Option<usize>,
     /// Has [`RECEIVE_BYTES`]. The kernel writes to it while a receive is in flight.
     buffer: Vec<u8>,
@@ -115,8 +115,8 @@ pub(super) struct RingSocket {
     message: Option<Box<VectoredMessage>>,
 }
 
-/// The number of a socket's operations that have not completed. No sanitizer sees the kernel use freed memory, so a debug
-/// build checks that a socket is dropped only without them.
+/// The number of a socket's operations that have not completed. No sanitizer sees the kernel use freed
+/// memory, so a debug build checks that a socket is dropped only without them.
 pub(super) struct InFlight(pub(super) u32);
 
 impl Drop for InFlight {
@@ -149,8 +149,8 @@ impl RingSocket {
         }
     }
 
-    /// Takes the connection out of a ring that has failed. Its operations have been cancelled, or closing the ring will
-    /// cancel them.
+    /// Takes the connection out of a ring that has failed. Its operations have been cancelled, or closing the
+    /// ring will cancel them.
     pub(super) fn into_orphan(mut self, slot: Slot) -> OrphanedConnection {
         std::mem::forget(self.in_flight);
         let received = match self.received {
@@ -192,9 +192,9 @@ impl RingSocket {
             .build()
     }
 
-    /// Waits until the peer, which has closed its side, also stops reading. A single-shot poll would complete at once,
-    /// because the kernel always adds EPOLLRDHUP, which is already set. So this poll reports each change, and its first
-    /// report only says what is known.
+    /// Waits until the peer, which has closed its side, also stops reading. A single-shot poll would complete
+    /// at once, because the kernel always adds EPOLLRDHUP, which is already set. So this poll reports each
+    /// change, and its first report only says what is known.
     pub(super) fn hangup_entry(&self) -> squeue::Entry {
         opcode::PollAdd::new(self.fd(), libc::POLLHUP as u32).multi(true).build()
     }
@@ -209,8 +209,8 @@ impl RingSocket {
         opcode::AsyncCancel2::new(CancelBuilder::fd(self.fd()).all()).build()
     }
 
-    /// Sends the first chunks of `outgoing`. The entry refers to the memory of this socket, so neither may be freed or
-    /// changed before the completion.
+    /// Sends the first chunks of `outgoing`. The entry refers to the memory of this socket, so neither may be
+    /// freed or changed before the completion.
     pub(super) fn send_entry(&mut self) -> squeue::Entry {
         debug_assert!(!self.is_sending, "the kernel still reads the message");
         self.is_sending = true;
@@ -239,8 +239,9 @@ impl RingSocket {
 
 impl VectoredMessage {
     fn new() -> Box<Self> {
-        // SAFETY: both are plain C structures of integers and pointers, for which zero is a valid value: no address, no
-        // control data, no vectors. Some C libraries have private padding fields, so the fields cannot be listed.
+        // SAFETY: both are plain C structures of integers and pointers, for which zero is a valid value: no
+        // address, no control data, no vectors. Some C libraries have private padding fields, so the fields
+        // cannot be listed.
         unsafe { Box::<Self>::new_zeroed().assume_init() }
     }
 }

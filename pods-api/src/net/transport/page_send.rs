@@ -1,8 +1,8 @@
 //! Sends references to pages instead of copies, for both drivers.
 //!
-//! `vmsplice` puts the references into the worker's pipe, and `splice` moves them to the socket. Only the memory of
-//! `net/pages` may go this way. So the few other bytes between, such as frame headers, are first copied into such memory.
-//! All connections of the worker share the pipe, so **it is empty after each send**.
+//! `vmsplice` puts the references into the worker's pipe, and `splice` moves them to the socket. Only the
+//! memory of `net/pages` may go this way. So the few other bytes between, such as frame headers, are first
+//! copied into such memory. All connections of the worker share the pipe, so **it is empty after each send**.
 
 #![allow(unsafe_code, reason = "hands addresses to the kernel")]
 
@@ -23,7 +23,8 @@ use crate::net::pages::{AppendOnlyPages, SealedPages};
 /// For fewer bytes, the additional system calls cost more than a copy.
 const MIN_BYTES: usize = 16 * 1024;
 
-/// The size of the pipe. Each piece of a page counts as a whole one, so this is enough for one turn of a connection.
+/// The size of the pipe. Each piece of a page counts as a whole one, so this is enough for one turn of a
+/// connection.
 const PIPE_BYTES: usize = 512 * 1024;
 
 /// The size of each mapping for the bytes between the pages.
@@ -32,8 +33,8 @@ const COPIES_BYTES: usize = 128 * 1024;
 /// The most pieces that one system call takes.
 const VECTORS: usize = 128;
 
-/// The first version of Linux in which `splice` cannot wait for the client. Before, `unix_stream_sendpage` takes a lock
-/// that the reader holds during its page faults, even if the socket does not block.
+/// The first version of Linux in which `splice` cannot wait for the client. Before, `unix_stream_sendpage`
+/// takes a lock that the reader holds during its page faults, even if the socket does not block.
 const MIN_KERNEL: [u32; 2] = [6, 5];
 
 /// Sends pages for one worker.
@@ -159,8 +160,9 @@ impl PageSender {
             return Ok(UnsentBytes::Copy);
         }
 
-        // Offer only what the socket takes, because the rest must be read from the pipe. A sixteenth is for the kernel's
-        // own structures. A socket is writable when three quarters are free, so one without room is not.
+        // Offer only what the socket takes, because the rest must be read from the pipe. A sixteenth is for
+        // the kernel's own structures. A socket is writable when three quarters are free, so one without room
+        // is not.
         let usable_bytes = buffer.size_bytes - buffer.size_bytes / 16;
         let mut room = usable_bytes.saturating_sub(buffer.used_bytes);
         while room >= MIN_BYTES {
@@ -207,14 +209,15 @@ impl PageSender {
             }
         }
 
-        // SAFETY: the vectors refer to `outgoing` and `copies`, which outlive the call. This is the pipe's end for
-        // writing, so the kernel only reads them.
+        // SAFETY: the vectors refer to `outgoing` and `copies`, which outlive the call. This is the pipe's
+        // end for writing, so the kernel only reads them.
         count(unsafe {
             libc::vmsplice(pipe.as_raw_fd(), vectors.as_ptr(), vectors.len(), libc::SPLICE_F_NONBLOCK)
         })
     }
 
-    /// Moves the `length` bytes in the pipe to the socket. Returns how many it has taken, and drops the others.
+    /// Moves the `length` bytes in the pipe to the socket. Returns how many it has taken, and drops the
+    /// others.
     fn empty_pipe(&mut self, socket: BorrowedFd<'_>, length: usize) -> Result<usize, Errno> {
         let (pipe, _) = self.pipe.as_mut().ok_or(Errno::BADF)?;
         // A closed connection raises SIGPIPE, which Rust programs ignore.
@@ -235,8 +238,9 @@ fn starts_with_pages(outgoing: &Outgoing) -> bool {
 
 /// Returns the first `limit` bytes in pieces, each with whether it is in sealed pages.
 ///
-/// Ends early if too many bytes are not, or if the pages of the pieces are more than twice as large as the pieces. The
-/// socket counts only the bytes, but keeps whole pages, and a client can ask for small pieces with its windows.
+/// Ends early if too many bytes are not, or if the pages of the pieces are more than twice as large as the
+/// pieces. The socket counts only the bytes, but keeps whole pages, and a client can ask for small pieces
+/// with its windows.
 fn pieces(outgoing: &Outgoing, limit: usize) -> impl Iterator<Item = (&[u8], bool)> {
     let sealed = SealedPages::load();
     let page_bytes = rustix::param::page_size();
@@ -293,7 +297,8 @@ impl PieceTotals {
     }
 }
 
-/// How many of so many bytes may be outside of sealed pages. Their copy needs new pages, which cost more than the socket's.
+/// How many of so many bytes may be outside of sealed pages. Their copy needs new pages, which cost more than
+/// the socket's.
 fn max_copied(bytes: usize) -> usize {
     2048 + bytes / 8
 }
@@ -320,8 +325,8 @@ fn passes_references(mut reader: &PipeReader, writer: &PipeWriter) -> io::Result
     // Atomic, because the kernel shares the byte until the read.
     let byte = AtomicU8::new(0);
     let vector = libc::iovec { iov_base: byte.as_ptr().cast(), iov_len: 1 };
-    // SAFETY: the vector refers to `byte`, which outlives the call. This is the pipe's end for writing, so the kernel
-    // only reads it.
+    // SAFETY: the vector refers to `byte`, which outlives the call. This is the pipe's end for writing, so
+    // the kernel only reads it.
     count(unsafe { libc::vmsplice(writer.as_raw_fd(), &raw const vector, 1, libc::SPLICE_F_NONBLOCK) })?;
     byte.store(1, Ordering::SeqCst);
     let mut received = [0];

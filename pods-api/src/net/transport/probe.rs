@@ -8,15 +8,16 @@ use rustix::io::Errno;
 
 use super::sleep::RingSleep;
 
-/// The oldest kernel with everything that the io_uring driver needs: single-issuer rings were the last to come.
+/// The oldest kernel with everything that the io_uring driver needs: single-issuer rings were the last to
+/// come.
 const MINIMUM_KERNEL: &str = "6.0";
 
 /// The size of the submission queue. The worker submits after every
 /// [`SENDS_PER_SUBMISSION`](super::serve::SENDS_PER_SUBMISSION) sends, or earlier.
 const SUBMISSIONS: u32 = 256;
 
-/// The completions that one connection can have at a time: one each of its receive, its send, the poll for its end, and
-/// the cancellation of these.
+/// The completions that one connection can have at a time: one each of its receive, its send, the poll for
+/// its end, and the cancellation of these.
 const COMPLETIONS_PER_CONNECTION: usize = 4;
 
 /// The kernel's limit for the completion queue.

@@ -1,7 +1,7 @@
 //! The interface between the reactor and the protocol that it serves.
 //!
-//! A [`Protocol`] is the state machine of one connection. It belongs to one worker thread and does no I/O: the worker
-//! passes it the received bytes and the time, and sends the bytes that it returns.
+//! A [`Protocol`] is the state machine of one connection. It belongs to one worker thread and does no I/O:
+//! the worker passes it the received bytes and the time, and sends the bytes that it returns.
 
 use std::os::fd::BorrowedFd;
 use std::task::Waker;
@@ -60,7 +60,8 @@ impl Outgoing {
     }
 }
 
-/// The state machine of one connection. Every method runs on the connection's worker thread and must not block.
+/// The state machine of one connection. Every method runs on the connection's worker thread and must not
+/// block.
 pub trait Protocol {
     /// The caller whose budget this connection uses. Never changes.
     fn caller(&self) -> CallerId;
@@ -75,23 +76,23 @@ pub trait Protocol {
     /// Handles the end of the received bytes: the peer has closed its side of the connection.
     fn receive_end(&mut self, now: Instant);
 
-    /// Records that other threads may have new data for the connection: log entries for watches, or responses of
-    /// services. The worker calls this after its [`Waker`] was woken, if [`Protocol::wants_wake`].
+    /// Records that other threads may have new data for the connection: log entries for watches, or responses
+    /// of services. The worker calls this after its [`Waker`] was woken, if [`Protocol::wants_wake`].
     fn wake(&mut self);
 
-    /// Whether the connection has watches or waits for responses. If not, the worker does not call [`Protocol::wake`],
-    /// so that an event costs nothing on this connection.
+    /// Whether the connection has watches or waits for responses. If not, the worker does not call
+    /// [`Protocol::wake`], so that an event costs nothing on this connection.
     fn wants_wake(&self) -> bool;
 
-    /// Does the work that is due: requests, new data and deadlines. Adds bytes to send to `out`, which is `None` while
-    /// the driver still sends earlier ones. Stops when the budget is spent.
+    /// Does the work that is due: requests, new data and deadlines. Adds bytes to send to `out`, which is
+    /// `None` while the driver still sends earlier ones. Stops when the budget is spent.
     fn process(&mut self, out: Option<&mut Outgoing>, budget: &mut WorkBudget, now: Instant);
 
     /// Whether [`Protocol::process`] has left work that it could do now, even without the socket.
     fn is_behind(&self) -> bool;
 
-    /// Whether [`Protocol::process`] has something to do as soon as the socket has taken all bytes. If not, the worker
-    /// does not call it then.
+    /// Whether [`Protocol::process`] has something to do as soon as the socket has taken all bytes. If not,
+    /// the worker does not call it then.
     fn waits_for_socket(&self) -> bool;
 
     /// When [`Protocol::process`] must be called next, even if nothing else happens.
@@ -100,8 +101,8 @@ pub trait Protocol {
     /// Records that the worker closes the connection because the peer has stopped reading.
     fn record_stall(&mut self);
 
-    /// Starts a graceful shutdown: rejects new work, and finishes or ends the rest. Then [`Protocol::is_done`] returns
-    /// true.
+    /// Starts a graceful shutdown: rejects new work, and finishes or ends the rest. Then
+    /// [`Protocol::is_done`] returns true.
     fn shutdown(&mut self, now: Instant);
 
     /// Whether the connection can be closed once the driver has sent all bytes.
@@ -113,7 +114,8 @@ pub trait Accept: Send + Sync + 'static {
     /// The state machine of one connection.
     type Protocol: Protocol;
 
-    /// Starts a connection. `socket` is only for reading the credentials of the peer. Any thread can use `waker` to
-    /// make the worker call [`Protocol::wake`]. Waking costs a system call only while the worker sleeps.
+    /// Starts a connection. `socket` is only for reading the credentials of the peer. Any thread can use
+    /// `waker` to make the worker call [`Protocol::wake`]. Waking costs a system call only while the worker
+    /// sleeps.
     fn accept(&self, socket: BorrowedFd<'_>, waker: &Waker, now: Instant) -> Self::Protocol;
 }

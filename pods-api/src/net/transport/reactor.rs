@@ -1,7 +1,7 @@
 //! Starts and stops the workers, and owns the listening sockets.
 //!
-//! The [`Reactor`] has no thread of its own. Its owner must call [`Reactor::check_listener`] regularly, from a thread
-//! that may wait for the file system.
+//! The [`Reactor`] has no thread of its own. Its owner must call [`Reactor::check_listener`] regularly, from
+//! a thread that may wait for the file system.
 
 use std::os::fd::OwnedFd;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -47,10 +47,11 @@ pub struct ReactorConfig {
     pub max_connections: usize,
     /// A connection is closed if its peer reads nothing for this time, while there is data to read.
     ///
-    /// The server notices that a slow peer reads when it has read 256 KiB, or three quarters of a small send buffer.
+    /// The server notices that a slow peer reads when it has read 256 KiB, or three quarters of a small send
+    /// buffer.
     pub send_stall: Duration,
-    /// The usual send buffer of a connection in bytes, for SO_SNDBUF. The kernel doubles this value. A few connections
-    /// that have much to send get a larger buffer.
+    /// The usual send buffer of a connection in bytes, for SO_SNDBUF. The kernel doubles this value. A few
+    /// connections that have much to send get a larger buffer.
     pub send_buffer_bytes: usize,
 }
 
@@ -99,7 +100,8 @@ struct ListeningSockets {
 #[derive(Clone, Debug)]
 pub struct ReactorMonitor(Arc<ReactorState>);
 
-// Both traits are part of the released interface. A monitor only observes the state, so a panic cannot leave it half changed.
+// Both traits are part of the released interface. A monitor only observes the state, so a panic cannot leave
+// it half changed.
 impl UnwindSafe for ReactorMonitor {}
 impl RefUnwindSafe for ReactorMonitor {}
 
@@ -115,7 +117,8 @@ impl ReactorMonitor {
         self.0.copy_reason.describe()
     }
 
-    /// Returns a function for each worker that makes it run a round, and returns the number of its rounds before that.
+    /// Returns a function for each worker that makes it run a round, and returns the number of its rounds
+    /// before that.
     pub(crate) fn pings(&self) -> impl Iterator<Item = (String, impl FnMut() -> u64 + use<>)> {
         self.0.workers.iter().enumerate().map(|(index, worker)| {
             let notifier = worker.notifier.clone();
@@ -134,8 +137,8 @@ impl Reactor {
     /// Starts to serve clients of the listener, with the protocols that `accept` creates.
     ///
     /// # Errors
-    /// Fails if a worker cannot start, for example because `--transport io_uring` was given and io_uring cannot be
-    /// used.
+    /// Fails if a worker cannot start, for example because `--transport io_uring` was given and io_uring
+    /// cannot be used.
     pub fn spawn<A: Accept>(
         listener: Listener,
         accept: A,
@@ -183,8 +186,8 @@ impl Reactor {
             reactor.workers.push(thread.map_err(StartError::Worker)?);
         }
 
-        // Now only the workers have senders. So `starts` closes when all workers have started, and `ends` when all have
-        // ended.
+        // Now only the workers have senders. So `starts` closes when all workers have started, and `ends`
+        // when all have ended.
         drop(end);
         drop(started);
         let mut running = 0;
@@ -212,8 +215,8 @@ impl Reactor {
         }
     }
 
-    /// Drops the listener, and asks every connection to finish. Returns when no worker accepts connections any more,
-    /// or at `deadline`. Clients that wait at a socket stay there, for another process that has it.
+    /// Drops the listener, and asks every connection to finish. Returns when no worker accepts connections
+    /// any more, or at `deadline`. Clients that wait at a socket stay there, for another process that has it.
     pub(crate) fn stop_accepting(&self, deadline: Instant) {
         // Remove the socket first, so that no new client connects to a server that stops.
         drop(std::mem::take(&mut *self.sockets()));
@@ -239,7 +242,8 @@ impl Reactor {
         ReactorMonitor(self.state.clone())
     }
 
-    /// Checks whether the listening socket is still at its path, and binds it again if not. See [`Listener::check`].
+    /// Checks whether the listening socket is still at its path, and binds it again if not. See
+    /// [`Listener::check`].
     ///
     /// # Errors
     /// See [`Listener::check`].
@@ -264,8 +268,8 @@ impl Reactor {
         lock(&self.sockets)
     }
 
-    /// Stops accepting, removes the socket, and lets the connections finish. Closes those that take longer than
-    /// `timeout`.
+    /// Stops accepting, removes the socket, and lets the connections finish. Closes those that take longer
+    /// than `timeout`.
     pub fn shutdown(mut self, timeout: Duration) -> ShutdownOutcome {
         self.stop(timeout)
     }

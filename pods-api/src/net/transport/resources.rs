@@ -1,7 +1,7 @@
 //! Creates the pipes and rings of the workers before their threads start.
 //!
-//! The kernel charges both to the user who creates them. So the server can create them while it still has the capability to
-//! be another user than root, whose limits the container runtime uses up (`app/privileges`).
+//! The kernel charges both to the user who creates them. So the server can create them while it still has the
+//! capability to be another user than root, whose limits the container runtime uses up (`app/privileges`).
 
 use std::sync::Arc;
 

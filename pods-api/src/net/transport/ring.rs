@@ -1,17 +1,19 @@
 //! The io_uring driver: one ring, which the worker enters once in each round of its loop.
 //!
-//! Only the worker's thread submits operations (IORING_SETUP_SINGLE_ISSUER), and the kernel does their work in this
-//! thread, without interrupting it. [`RingSleep`] says when.
+//! Only the worker's thread submits operations (IORING_SETUP_SINGLE_ISSUER), and the kernel does their work
+//! in this thread, without interrupting it. [`RingSleep`] says when.
 //!
-//! If a ring fails, its worker continues with epoll. With deferred work, the completion queue then has all earlier
-//! transfers, so the connections stay. Without it, they stay if the kernel still cancels their operations.
+//! If a ring fails, its worker continues with epoll. With deferred work, the completion queue then has all
+//! earlier transfers, so the connections stay. Without it, they stay if the kernel still cancels their
+//! operations.
 //!
 //! The driver does not use these features:
 //!
 //! - Multishot receives and accepts, which take all that clients offer before the worker can serve others.
 //! - Direct descriptors, because reading the credentials of a peer needs a real one.
 //! - `MSG_WAITALL`, which hides whether a slow peer makes progress.
-//! - One wait for a send and the next request, which misses the request if the send does not complete at once.
+//! - One wait for a send and the next request, which misses the request if the send does not complete at
+//!   once.
 
 #![allow(unsafe_code, reason = "hands operations to the kernel")]
 
@@ -93,7 +95,8 @@ impl UringDriver {
             counters,
         };
         driver.poll_notifier();
-        // Some seccomp filters allow creating a ring, but not entering it. So enter it once before it has connections.
+        // Some seccomp filters allow creating a ring, but not entering it. So enter it once before it has
+        // connections.
         driver.wait(Some(Duration::ZERO)).map_err(|cause| RingError::explain("io_uring_enter", cause))?;
         driver.pages = std::mem::take(pages);
         Ok(driver)
@@ -106,8 +109,8 @@ impl UringDriver {
 
     /// Closes a ring that has failed. Returns the connections that have lost no bytes, and closes the others.
     pub(super) fn abandon(mut self, handler: &mut impl Handler) -> Vec<OrphanedConnection> {
-        // The kernel can refuse to enter a ring, but still accept this call. Without deferred work, its success decides
-        // which connections can continue.
+        // The kernel can refuse to enter a ring, but still accept this call. Without deferred work, its
+        // success decides which connections can continue.
         let cancelled =
             self.ring.submitter().register_sync_cancel(Some(CANCEL_TIMEOUT), CancelBuilder::any());
         tracing::debug!(?cancelled, "cancelled the operations of a failed ring");
@@ -116,8 +119,9 @@ impl UringDriver {
 
         let mut orphans = Vec::new();
         for (index, socket) in std::mem::take(&mut self.sockets) {
-            // A deferred operation transfers bytes only in `enter`, which has failed. The completions of all earlier
-            // transfers have just been processed. Without deferred work, the kernel may transfer bytes right now.
+            // A deferred operation transfers bytes only in `enter`, which has failed. The completions of all
+            // earlier transfers have just been processed. Without deferred work, the kernel may transfer
+            // bytes right now.
             let has_lost_nothing = socket.in_flight.0 == 0 || self.sleep == RingSleep::Enter;
             if has_lost_nothing && !socket.is_removed {
                 orphans.push(socket.into_orphan(Slot(index as u32)));
@@ -166,8 +170,9 @@ impl UringDriver {
     /// Adds an entry to the submission queue. Returns false if the queue is full.
     fn try_push(&mut self, entry: &squeue::Entry) -> bool {
         let mut submission = self.ring.submission();
-        // SAFETY: entries point only to memory of a `RingSocket`: its receive buffer, its outgoing bytes and its
-        // message. The slab keeps these until the operation has completed (`finish_operation`), or leaks them (`drop`).
+        // SAFETY: entries point only to memory of a `RingSocket`: its receive buffer, its outgoing bytes and
+        // its message. The slab keeps these until the operation has completed (`finish_operation`), or leaks
+        // them (`drop`).
         unsafe { submission.push(entry) }.is_ok()
     }
 
@@ -181,7 +186,8 @@ impl UringDriver {
         }
     }
 
-    /// Submits the queued operations, and waits for `wanted` completions. Only [`RingSleep::Enter`] may wait here.
+    /// Submits the queued operations, and waits for `wanted` completions. Only [`RingSleep::Enter`] may wait
+    /// here.
     fn enter(&mut self, wanted: usize, timeout: Option<Timespec>) -> Result<(), Errno> {
         loop {
             self.counters.system_calls.add(1);
@@ -193,7 +199,8 @@ impl UringDriver {
                     return Ok(());
                 }
                 Ok(_) => self.refill(),
-                // The time is up, a signal has arrived, or the worker must take completions first, which it does next.
+                // The time is up, a signal has arrived, or the worker must take completions first, which it
+                // does next.
                 Err(Errno::TIME | Errno::INTR | Errno::BUSY | Errno::AGAIN) => return Ok(()),
                 Err(cause) => return Err(cause),
             }
@@ -215,7 +222,8 @@ impl UringDriver {
         entered.map_err(|error| errno(&error))
     }
 
-    /// Submits the queued operations, and sleeps unless there are completions. So a busy worker makes no second call.
+    /// Submits the queued operations, and sleeps unless there are completions. So a busy worker makes no
+    /// second call.
     fn submit_and_poll(&mut self, timeout: Option<Duration>) -> Result<(), Errno> {
         self.submit()?;
         if self.must_enter() || !self.ring.completion().is_empty() {
@@ -225,19 +233,20 @@ impl UringDriver {
         poll_ring(self.ring.as_fd(), timeout)
     }
 
-    /// Whether there are operations to submit, or completions that did not fit into their queue. The kernel moves those
-    /// only when the worker enters the ring.
+    /// Whether there are operations to submit, or completions that did not fit into their queue. The kernel
+    /// moves those only when the worker enters the ring.
     fn must_enter(&mut self) -> bool {
         let submission = self.ring.submission();
         !self.backlog.is_empty() || !submission.is_empty() || submission.cq_overflow()
     }
 
-    /// Lets the kernel do all deferred work, so that the worker sees all events before it decides which connections to
-    /// serve.
+    /// Lets the kernel do all deferred work, so that the worker sees all events before it decides which
+    /// connections to serve.
     ///
-    /// Since Linux 6.13, one call does the work for only 20 operations, and only if it waits for a completion. So this
-    /// waits with a timeout of zero while the flag IORING_SQ_TASKRUN is set. Another thread can set the flag after this
-    /// one has already done the work, so this also stops after a call that adds no completion.
+    /// Since Linux 6.13, one call does the work for only 20 operations, and only if it waits for a
+    /// completion. So this waits with a timeout of zero while the flag IORING_SQ_TASKRUN is set. Another
+    /// thread can set the flag after this one has already done the work, so this also stops after a call that
+    /// adds no completion.
     fn finish_deferred_work(&mut self) -> Result<(), Errno> {
         let mut completions_before = None;
         while self.ring.submission().taskrun() {
@@ -474,8 +483,9 @@ impl Driver for UringDriver {
         self.send_outgoing(slot, CopyMode::InRing)
     }
 
-    /// A plain system call costs less than one that submits a single operation, and its completion needs no round of the
-    /// worker's loop. But before a `poll`, the next receive needs a submission anyway, and the send can share that.
+    /// A plain system call costs less than one that submits a single operation, and its completion needs no
+    /// round of the worker's loop. But before a `poll`, the next receive needs a submission anyway, and the
+    /// send can share that.
     fn send_alone(&mut self, slot: Slot) -> Result<Sending, Errno> {
         let shares_submission = self.sleep == RingSleep::Poll && self.must_enter();
         let mode = if shares_submission { CopyMode::InRing } else { CopyMode::AtOnce };
@@ -528,8 +538,8 @@ impl Driver for UringDriver {
 
 impl Drop for UringDriver {
     fn drop(&mut self) {
-        // No more completions will arrive, so never free the memory that the kernel may still use. There are sockets
-        // only if the ring has failed, or if the kernel did not complete their operations in time.
+        // No more completions will arrive, so never free the memory that the kernel may still use. There are
+        // sockets only if the ring has failed, or if the kernel did not complete their operations in time.
         for (_, socket) in std::mem::take(&mut self.sockets) {
             socket.leak();
         }

@@ -1,18 +1,19 @@
 //! Gives larger send buffers to the connections that have much to send.
 //!
-//! A client that does not read keeps its send buffer full of kernel memory, so a thousand connections must have small
-//! ones. But a list of 3 MB costs three times the CPU time through a small buffer, mostly for waking both sides. So a
-//! worker has [`MAX_HUGE`] huge buffers, [`MAX_LARGE`] large ones and [`MAX_MEDIUM`] medium ones. A connection keeps
-//! its buffer until that is nearly empty and another connection needs one.
+//! A client that does not read keeps its send buffer full of kernel memory, so a thousand connections must
+//! have small ones. But a list of 3 MB costs three times the CPU time through a small buffer, mostly for
+//! waking both sides. So a worker has [`MAX_HUGE`] huge buffers, [`MAX_LARGE`] large ones and [`MAX_MEDIUM`]
+//! medium ones. A connection keeps its buffer until that is nearly empty and another connection needs one.
 //!
-//! These are 146 buffers of 18.5 MiB together. The pages that they refer to can keep three times as much memory alive.
+//! These are 146 buffers of 18.5 MiB together. The pages that they refer to can keep three times as much
+//! memory alive.
 //!
-//! The contents of a buffer that was taken earlier would stay in memory without being counted. Sizes do not adapt to
-//! how a client behaves, because a thousand clients could first behave well and then stall.
+//! The contents of a buffer that was taken earlier would stay in memory without being counted. Sizes do not
+//! adapt to how a client behaves, because a thousand clients could first behave well and then stall.
 //!
-//! Unread bytes also outlast the connection, until the client reads them or closes its socket. So a huge or large buffer
-//! counts until then, and the worker keeps a descriptor to find out when that is. Medium buffers would need too many
-//! descriptors, and are only twice as large as the usual one.
+//! Unread bytes also outlast the connection, until the client reads them or closes its socket. So a huge or
+//! large buffer counts until then, and the worker keeps a descriptor to find out when that is. Medium buffers
+//! would need too many descriptors, and are only twice as large as the usual one.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
@@ -26,8 +27,8 @@ use rustix::net::{Shutdown, shutdown};
 use super::driver::{Driver, Slot};
 use super::page_send::send_buffer;
 
-/// The most send buffers of a worker that take a long list without a wait. Each wait costs about as much as sending
-/// 300 kB without a copy.
+/// The most send buffers of a worker that take a long list without a wait. Each wait costs about as much as
+/// sending 300 kB without a copy.
 pub(super) const MAX_HUGE: usize = 2;
 
 /// Only a list fills so much of a connection's turn.
@@ -202,12 +203,12 @@ impl BufferPool {
         false
     }
 
-    /// Makes a buffer small again, but only if it is nearly empty. Returns whether it was. A full buffer would keep its
-    /// memory, although the connection would no longer count as a holder.
+    /// Makes a buffer small again, but only if it is nearly empty. Returns whether it was. A full buffer
+    /// would keep its memory, although the connection would no longer count as a holder.
     fn reclaim(&self, socket: BorrowedFd<'_>, usual_bytes: usize) -> Result<bool, Errno> {
         set_socket_send_buffer_size(socket, usual_bytes)?;
-        // A UNIX socket is writable while at most a quarter of its buffer is in use. The buffer is small now, so the
-        // larger one was nearly empty.
+        // A UNIX socket is writable while at most a quarter of its buffer is in use. The buffer is small now,
+        // so the larger one was nearly empty.
         let writable_sockets = poll(&mut [PollFd::new(&socket, PollFlags::OUT)], Some(&Timespec::default()))?;
         let is_empty = writable_sockets == 1;
         if !is_empty {

@@ -18,9 +18,9 @@ const TURN_COST: usize = 8 * 1024;
 /// What a received byte costs. A client can send frames of ten bytes, each of which takes 0.1 µs.
 const RECEIVED_BYTE_COST: usize = 32;
 
-/// The number of sends to start before submitting them. If a worker submitted the sends for a thousand watches at once,
-/// the first client would wait until the worker has served the last one. If it submitted each send on its own, the
-/// system calls would cost more than the sends.
+/// The number of sends to start before submitting them. If a worker submitted the sends for a thousand
+/// watches at once, the first client would wait until the worker has served the last one. If it submitted
+/// each send on its own, the system calls would cost more than the sends.
 pub(super) const SENDS_PER_SUBMISSION: usize = 16;
 
 impl<A: Accept> Worker<A> {

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-/// A first-in-first-out queue that stores its first element inline. So a connection that sends one event at a time does
-/// not access other memory for its queues. That memory would often not be in the processor's caches.
+/// A first-in-first-out queue that stores its first element inline. So a connection that sends one event at a
+/// time does not access other memory for its queues. That memory would often not be in the processor's
+/// caches.
 #[derive(Debug)]
 pub(crate) struct ShortQueue<T> {
     /// `None` only if the queue is empty.

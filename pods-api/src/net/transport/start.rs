@@ -1,4 +1,5 @@
-//! The thread of a worker. Chooses the driver, and reports to the reactor when the worker has started and ended.
+//! The thread of a worker. Chooses the driver, and reports to the reactor when the worker has started and
+//! ended.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -80,7 +81,8 @@ impl<A: Accept> WorkerThread<A> {
 
         let refusal = Arc::new(RingError::explain("io_uring_enter", cause));
         let pages = ring.take_pages();
-        // Close the ring before epoll gets the sockets. Otherwise, the ring could still receive some of their bytes.
+        // Close the ring before epoll gets the sockets. Otherwise, the ring could still receive some of their
+        // bytes.
         let orphans = worker.close_ring(ring);
         let mut epoll = match self.create_epoll(pages) {
             Ok(epoll) => epoll,

@@ -41,7 +41,8 @@ pub(super) struct ReactorState {
     is_accepting: AtomicBool,
     /// Whether the accepting worker has stopped for good. It sets this, and the owner waits for it.
     pub(super) has_stopped_accepting: AtomicBool,
-    /// Whether a connection has closed while accepting was paused. Any worker sets it, and the accepting one clears it.
+    /// Whether a connection has closed while accepting was paused. Any worker sets it, and the accepting one
+    /// clears it.
     has_released: AtomicBool,
     /// New listening sockets, from the owner to the accepting worker. Locked only to move them.
     listening: Mutex<Option<Vec<Arc<OwnedFd>>>>,
@@ -51,10 +52,12 @@ pub(super) struct ReactorState {
 #[derive(Debug)]
 pub(super) struct WorkerState {
     pub(super) notifier: Arc<WorkerNotifier>,
-    /// Accepted sockets, from the accepting worker. They already count in `open`. The queue has space for as many
-    /// connections as the server may have. If it is full nevertheless, the accepting worker closes the socket.
+    /// Accepted sockets, from the accepting worker. They already count in `open`. The queue has space for as
+    /// many connections as the server may have. If it is full nevertheless, the accepting worker closes the
+    /// socket.
     inbox: ArrayQueue<OwnedFd>,
-    /// The number of connections of the worker. The accepting worker increases it, and the worker itself decreases it.
+    /// The number of connections of the worker. The accepting worker increases it, and the worker itself
+    /// decreases it.
     open: CachePadded<AtomicUsize>,
     pub(super) counters: SharedCounters,
     /// Cleared when the thread ends.
@@ -134,8 +137,8 @@ impl ReactorState {
         lock(&self.listening).take()
     }
 
-    // The atomic operations from here on are relaxed, because each value is independent of other memory. Data that
-    // belongs together goes through a notifier, a queue or a mutex.
+    // The atomic operations from here on are relaxed, because each value is independent of other memory. Data
+    // that belongs together goes through a notifier, a queue or a mutex.
 
     /// Sets whether clients can connect. Returns the previous value.
     pub(super) fn set_accepting(&self, is_accepting: bool) -> bool {

@@ -9,17 +9,18 @@ use super::driver::{Handler, Slot};
 use super::turns::{QueueId, Turns};
 use super::{Outgoing, Protocol};
 
-/// A peer that has freed so much of its send buffer has not stalled, although a huge buffer is not writable yet.
+/// A peer that has freed so much of its send buffer has not stalled, although a huge buffer is not writable
+/// yet.
 const PROGRESS_BYTES: usize = 256 * 1024;
 
-/// The least time between two timers of a connection, so that one whose deadline stays in the past cannot occupy the
-/// worker.
+/// The least time between two timers of a connection, so that one whose deadline stays in the past cannot
+/// occupy the worker.
 const TIMER_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A connection without its socket, which belongs to the driver.
 pub(super) struct WorkerConnection<P> {
-    /// Boxed, so that the rest of all connections is close together in memory. An event for a thousand watches changes
-    /// it for each of them.
+    /// Boxed, so that the rest of all connections is close together in memory. An event for a thousand
+    /// watches changes it for each of them.
     pub(super) protocol: Box<P>,
     /// Why the connection must close. `None` if it can continue.
     pub(super) closing: Option<CloseReason>,
@@ -179,8 +180,8 @@ impl<P: Protocol> ConnectionTable<P> {
         }
     }
 
-    /// Updates a connection's entries in the lists of timers and of connections to wake, after its protocol has
-    /// changed.
+    /// Updates a connection's entries in the lists of timers and of connections to wake, after its protocol
+    /// has changed.
     pub(super) fn update(&mut self, slot: Slot) {
         self.update_wakeable(slot);
         self.update_timer(slot);
@@ -192,8 +193,8 @@ impl<P: Protocol> ConnectionTable<P> {
         match (connection.protocol.wants_wake(), connection.wakeable) {
             (true, None) => {
                 connection.wakeable = Some(self.wakeable.len());
-                // Another thread may have woken the worker since the protocol looked for new data. That wake-up did not
-                // include this connection, so wake it now.
+                // Another thread may have woken the worker since the protocol looked for new data. That
+                // wake-up did not include this connection, so wake it now.
                 connection.is_woken = true;
                 self.wakeable.push(slot);
                 self.enqueue(slot);
@@ -210,7 +211,8 @@ impl<P: Protocol> ConnectionTable<P> {
     fn update_timer(&mut self, slot: Slot) {
         let Some(connection) = self.connections[slot.index()].as_mut() else { return };
         let Some(deadline) = connection.next_deadline(self.send_stall) else { return };
-        // If the deadline has moved to a later time, keep the timer. Most calls then need no change of the tree.
+        // If the deadline has moved to a later time, keep the timer. Most calls then need no change of the
+        // tree.
         if connection.timer.is_some_and(|timer| timer <= deadline) {
             return;
         }
@@ -237,8 +239,8 @@ impl<P: Protocol> ConnectionTable<P> {
         self.timers.first().map(|(timer, _)| *timer)
     }
 
-    /// Queues the connections whose timers have expired. Their turns set new timers. `free_bytes` returns the room in a
-    /// send buffer.
+    /// Queues the connections whose timers have expired. Their turns set new timers. `free_bytes` returns the
+    /// room in a send buffer.
     pub(super) fn expire(&mut self, free_bytes: impl Fn(Slot) -> usize) {
         let now = self.now;
         while let Some(&(timer, slot)) = self.timers.first()

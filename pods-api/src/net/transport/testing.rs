@@ -1,5 +1,5 @@
-//! Runs parts of tests in processes of their own: those that change the process (umask, file limit, seccomp) or that
-//! the test kills.
+//! Runs parts of tests in processes of their own: those that change the process (umask, file limit, seccomp)
+//! or that the test kills.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
@@ -83,8 +83,8 @@ pub(crate) fn wait_for_the_test() {
     let _ = std::io::stdin().read(&mut [0]);
 }
 
-/// Makes a system call fail with EPERM in all threads of this process, like the seccomp profile of a container. This
-/// cannot be undone.
+/// Makes a system call fail with EPERM in all threads of this process, like the seccomp profile of a
+/// container. This cannot be undone.
 #[allow(unsafe_code, reason = "no safe interface to seccomp exists")]
 pub(crate) fn refuse(call: libc::c_long) {
     let statement = |code: u32, value: u32, jump_true, jump_false| libc::sock_filter {

@@ -1,7 +1,7 @@
 //! The order in which a worker serves its connections.
 //!
-//! Each caller has a queue of its connections that have something to do. The callers take turns, so a caller with many
-//! connections does not delay the others.
+//! Each caller has a queue of its connections that have something to do. The callers take turns, so a caller
+//! with many connections does not delay the others.
 
 use std::collections::VecDeque;
 
@@ -29,7 +29,8 @@ struct CallerQueue {
     connections: usize,
     /// The connections that have something to do.
     slots: VecDeque<Slot>,
-    /// Whether [`Turns::waiting`] contains this queue. An emptied queue stays there until the end of its turn.
+    /// Whether [`Turns::waiting`] contains this queue. An emptied queue stays there until the end of its
+    /// turn.
     is_waiting: bool,
 }
 
@@ -83,14 +84,15 @@ impl Turns {
         self.waiting.len()
     }
 
-    /// Takes the next connection of the caller whose turn it is. `None` if the caller has no more, or if no caller
-    /// waits.
+    /// Takes the next connection of the caller whose turn it is. `None` if the caller has no more, or if no
+    /// caller waits.
     pub(super) fn pop(&mut self) -> Option<Slot> {
         let id = self.waiting.front()?;
         self.queues[id.0].slots.pop_front()
     }
 
-    /// Ends the turn of a caller. Its remaining connections wait until the other callers have had their turns.
+    /// Ends the turn of a caller. Its remaining connections wait until the other callers have had their
+    /// turns.
     pub(super) fn next_caller(&mut self) {
         let Some(id) = self.waiting.pop_front() else { return };
         let queue = &mut self.queues[id.0];

@@ -1,7 +1,8 @@
 //! The loop of a worker: wait, accept a client, and serve the connections that have something to do.
 //!
-//! Each worker has its own thread and driver. A round of the loop opens at most one connection, and does a limited
-//! amount of work for each caller. So a connection that becomes ready is served soon, whatever other clients do.
+//! Each worker has its own thread and driver. A round of the loop opens at most one connection, and does a
+//! limited amount of work for each caller. So a connection that becomes ready is served soon, whatever other
+//! clients do.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
@@ -81,8 +82,8 @@ impl<A: Accept> Worker<A> {
     /// Serves connections until the reactor is shut down.
     ///
     /// # Errors
-    /// Fails if the driver fails. After [`Worker::close_ring`] and [`Worker::adopt`], the worker can run with another
-    /// one.
+    /// Fails if the driver fails. After [`Worker::close_ring`] and [`Worker::adopt`], the worker can run with
+    /// another one.
     pub(super) fn run(&mut self, driver: &mut impl Driver) -> Result<(), Errno> {
         loop {
             let timeout = self.next_timeout();
@@ -169,8 +170,8 @@ impl<A: Accept> Worker<A> {
         }
     }
 
-    /// Accepts one client, and opens one connection. Opening takes longer than most calls, because the server reads in
-    /// /proc who the peer is. So a round opens no more than one.
+    /// Accepts one client, and opens one connection. Opening takes longer than most calls, because the server
+    /// reads in /proc who the peer is. So a round opens no more than one.
     fn accept_client(&mut self, driver: &mut impl Driver) {
         if let Some(socket) = self.accept_and_distribute(driver) {
             self.open(socket, driver);

@@ -230,7 +230,8 @@ fn status_is_derived_from_the_one_that_the_kubelet_reported_last() {
     assert_eq!(fixture.apply(set(SourceId::ApiServer, "api")), ["modified a api"]);
     assert_eq!(fixture.apply(set(SourceId::Upstream, "upstream")), ["modified a upstream"]);
     assert_eq!(fixture.source(SourceId::Upstream, &[]), ["modified a api"]);
-    // It stays after the sources have dropped the pod. Its container may have started after the read of the runtime.
+    // It stays after the sources have dropped the pod. Its container may have started after the read of the
+    // runtime.
     fixture.apply(report(SourceId::ApiServer, status("Running").running("main", "c0")));
     assert_eq!(fixture.source(SourceId::ApiServer, &[]), [] as [&str; 0]);
     assert_eq!(fixture.source(SourceId::Manifest, &[]), ["modified a c0 deletion=1030"]);

@@ -36,7 +36,8 @@ impl SourcePods {
             (None, None) => Base { origin: BaseOrigin::LastKnown, status: last?.clone() },
         };
 
-        // What the last base has shown stays in the served status, so an older list of the runtime still lacks it.
+        // What the last base has shown stays in the served status, so an older list of the runtime still
+        // lacks it.
         if let Some(last) = last {
             base.status.received = base.status.received.max(last.received);
         }
@@ -46,7 +47,8 @@ impl SourcePods {
     /// The status that a source has for this pod.
     fn report(&self, source: SourceId, pod: &SourcePod) -> Option<SourceReport<'_>> {
         let known = self.known(source, &pod.uid)?;
-        // Anyone who may create pods can create a mirror with the UID of another pod, so the name must agree, too.
+        // Anyone who may create pods can create a mirror with the UID of another pod, so the name must agree,
+        // too.
         if known.pod.namespace != pod.namespace || known.pod.name != pod.name {
             return None;
         }
@@ -68,7 +70,8 @@ impl SourcePods {
             && self.known(SourceId::Upstream, &report.known.pod.uid).is_none()
     }
 
-    /// Whether the API server's status replaces the kubelet's own: it arrived after the kubelet was disconnected.
+    /// Whether the API server's status replaces the kubelet's own: it arrived after the kubelet was
+    /// disconnected.
     fn is_replaced(&self, own: &ReportedStatus, relayed: &ReportedStatus) -> bool {
         match self.kubelet {
             SourceConnection::Connected => false,

@@ -1,6 +1,7 @@
 //! The last pods that the API server or the kubelet has dropped.
 //!
-//! One of the two can be so far behind that it reports a pod for the first time after the other one has dropped it.
+//! One of the two can be so far behind that it reports a pod for the first time after the other one has
+//! dropped it.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -8,9 +9,9 @@ use std::hash::{BuildHasher as _, RandomState};
 use crate::pod::id::PodUid;
 use crate::pod::update::SourceId;
 
-/// At least this many pods are remembered. It is the default number of finished pods that a cluster keeps, which can
-/// all be on one node and be deleted at once. If a source is even further behind, a pod returns until that source
-/// drops it.
+/// At least this many pods are remembered. It is the default number of finished pods that a cluster keeps,
+/// which can all be on one node and be deleted at once. If a source is even further behind, a pod returns
+/// until that source drops it.
 const MIN_PODS: usize = 12_500;
 
 /// The source that dropped each pod. The keys are hashes of the UIDs, which need a fifth of the memory.

@@ -1,9 +1,9 @@
 //! What the kubelet's list says about the pods of the API server, while that is not connected.
 //!
-//! A kubelet of 1.36 answers before it has reached the API server. After a restart in an outage, it lists only static
-//! pods, and the others continue to run. So a list without any pod of the API server removes none of them, unless the
-//! kubelet has listed some over the same connection. If the API server is not a source, every list counts, because
-//! nothing else would ever remove these pods.
+//! A kubelet of 1.36 answers before it has reached the API server. After a restart in an outage, it lists
+//! only static pods, and the others continue to run. So a list without any pod of the API server removes none
+//! of them, unless the kubelet has listed some over the same connection. If the API server is not a source,
+//! every list counts, because nothing else would ever remove these pods.
 
 use std::collections::BTreeSet;
 

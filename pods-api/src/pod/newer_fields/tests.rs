@@ -1,7 +1,7 @@
 //! A server with the schema of Kubernetes 1.29 gets real pods of 1.37.
 //!
-//! The schema is a part of the program. So the test gives each field that 1.29 lacks a number that today's schema lacks,
-//! too. The server then knows as little about that field as an old server would.
+//! The schema is a part of the program. So the test gives each field that 1.29 lacks a number that today's
+//! schema lacks, too. The server then knows as little about that field as an old server would.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! What the Node says about its kubelet, and when that is worth a request.
 //!
-//! The node controller marks only the pods that were ready, and a mark can outlast its cause. So only the Node shows
-//! whether the kubelet is cut off. The server may get its Node but not watch it, so the source `apiserver` polls it, for
-//! as long as the [`OutageReport`](super::OutageReport) asks for that.
+//! The node controller marks only the pods that were ready, and a mark can outlast its cause. So only the
+//! Node shows whether the kubelet is cut off. The server may get its Node but not watch it, so the source
+//! `apiserver` polls it, for as long as the [`OutageReport`](super::OutageReport) asks for that.
 
 use std::collections::BTreeMap;
 

@@ -19,7 +19,8 @@ pub(crate) enum OutageStage {
     Interrupted(Instant),
     /// This server probes all pods. If the kubelet is cut off, the outage begins with this stage.
     Active,
-    /// A watch is open again, and replays old reports. That one of them agrees with the probes proves nothing.
+    /// A watch is open again, and replays old reports. That one of them agrees with the probes proves
+    /// nothing.
     CatchingUp(Instant),
     /// The probes of each pod continue until the kubelet's report agrees with them.
     Recovering(Instant),

@@ -1,7 +1,8 @@
 //! Turns the outcomes of one probe into its result, with the thresholds of the spec.
 //!
-//! A firewall or a mesh can treat this server differently from the kubelet, and its client is another one. Neither must
-//! make a pod unready. So until the probe has succeeded once, only the container's own answer counts as a failure.
+//! A firewall or a mesh can treat this server differently from the kubelet, and its client is another one.
+//! Neither must make a pod unready. So until the probe has succeeded once, only the container's own answer
+//! counts as a failure.
 
 use std::sync::Arc;
 
@@ -14,11 +15,12 @@ pub(crate) enum ProbeOutcome {
     Success,
     /// The container's own answer: a refused connection, silence after an accepted one, or a bad status.
     Failure,
-    /// Any other error, such as a close, an answer that cannot be parsed, or a connection that is not accepted in time;
-    /// also 401 and 403. The container may not be the cause, so it counts only after a success.
+    /// Any other error, such as a close, an answer that cannot be parsed, or a connection that is not
+    /// accepted in time; also 401 and 403. The container may not be the cause, so it counts only after a
+    /// success.
     Inconclusive,
-    /// A local error or limit, a run that this server has delayed, or a response that the kubelet would discard or
-    /// request again. It never counts.
+    /// A local error or limit, a run that this server has delayed, or a response that the kubelet would
+    /// discard or request again. It never counts.
     Discarded,
 }
 

@@ -72,7 +72,8 @@ impl<'a> Parser<'a> {
         error_at(self.offset, reason)
     }
 
-    /// Takes the characters before the next operator, bracket, comma or blank. Returns them with their offset.
+    /// Takes the characters before the next operator, bracket, comma or blank. Returns them with their
+    /// offset.
     fn word(&mut self) -> (usize, &'a str) {
         self.skip_blanks();
         let start = self.offset;

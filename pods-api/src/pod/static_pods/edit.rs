@@ -1,7 +1,8 @@
 //! The time since a manifest was edited.
 //!
-//! Right after an edit, the pod that the kubelet still shows is the old version. But that is a guess: the kubelet may
-//! have read the edit first, or may see no difference in it. A pod that outlasts the edit is the manifest's pod.
+//! Right after an edit, the pod that the kubelet still shows is the old version. But that is a guess: the
+//! kubelet may have read the edit first, or may see no difference in it. A pod that outlasts the edit is the
+//! manifest's pod.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! One encoding for a static pod, whichever source it comes from.
 //!
-//! The kubelet and the API server also encode empty fields, and the manifest source does not. The store compares bytes,
-//! so a change of the source would otherwise be an event.
+//! The kubelet and the API server also encode empty fields, and the manifest source does not. The store
+//! compares bytes, so a change of the source would otherwise be an event.
 
 use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1;
@@ -13,7 +13,8 @@ use crate::wire::{encode_pod, parse_json, pod_to_json};
 
 /// Encodes the metadata and spec of a pod as those of a manifest.
 ///
-/// A pod with fields that the schema lacks stays as it is. It would lose them, and is not equal to a manifest anyway.
+/// A pod with fields that the schema lacks stays as it is. It would lose them, and is not equal to a manifest
+/// anyway.
 pub(super) fn encoded_as_manifest(pod: &SourcePod) -> SourcePod {
     let Some(bytes) = encode_again(&pod.clone().with_status(&[]).pod) else { return pod.clone() };
     SourcePod { pod: bytes, ..pod.clone() }.with_status(status_of(&pod.pod).unwrap_or_default())

@@ -18,8 +18,8 @@ use crate::pod::update::SourcePod;
 use crate::wire::annotations::CONFIG_SEEN;
 use crate::wire::{PodEdit, pod_to_json};
 
-/// How much earlier than this server the kubelet can read a manifest. If the server misses the event, its next scan
-/// follows within 20 s.
+/// How much earlier than this server the kubelet can read a manifest. If the server misses the event, its
+/// next scan follows within 20 s.
 const MAX_KUBELET_LEAD: SignedDuration = SignedDuration::from_secs(25);
 
 /// What it means that the container runtime has no sandbox of a pod.
@@ -45,13 +45,14 @@ pub(super) struct StaticPod {
     pub(super) mirror: Option<Mirror>,
     /// Identities from the container runtime.
     pub(super) sandboxes: Vec<KubeletIdentity>,
-    /// The UIDs that the kubelet gave to this and earlier versions of the manifest, each with the UID that the manifest
-    /// source gave to that version. An edited manifest does not get the UID of an earlier version, whose containers may
-    /// still run.
+    /// The UIDs that the kubelet gave to this and earlier versions of the manifest, each with the UID that
+    /// the manifest source gave to that version. An edited manifest does not get the UID of an earlier
+    /// version, whose containers may still run.
     ///
-    /// If the kubelet reads an edit before this server does, the new UID is recorded for the earlier version. So a
-    /// listed pod of another version counts if the kubelet saw it at about the time of the edit, or later. If it is
-    /// equal to the manifest, its version is corrected. Otherwise it counts only while it is listed.
+    /// If the kubelet reads an edit before this server does, the new UID is recorded for the earlier version.
+    /// So a listed pod of another version counts if the kubelet saw it at about the time of the edit, or
+    /// later. If it is equal to the manifest, its version is corrected. Otherwise it counts only while it is
+    /// listed.
     pub(super) versions: HashMap<PodUid, PodUid>,
     /// How long ago the manifest replaced an earlier version. [`EditAge::New`] without a manifest.
     pub(super) edit_age: EditAge,
@@ -69,8 +70,8 @@ pub(super) struct StaticPod {
 #[derive(Debug)]
 struct KubeletPod {
     identity: KubeletIdentity,
-    /// The pod as the kubelet listed it last, or as it was published before an edit. `None` if the manifest provides
-    /// metadata and spec, because the kubelet has not listed the pod.
+    /// The pod as the kubelet listed it last, or as it was published before an edit. `None` if the manifest
+    /// provides metadata and spec, because the kubelet has not listed the pod.
     pod: Option<SourcePod>,
 }
 
@@ -92,7 +93,8 @@ pub(super) struct Listed {
 pub(super) struct Mirror {
     pub(super) identity: KubeletIdentity,
     pub(super) pod: SourcePod,
-    /// Whether it was deleted in the API server. The kubelet creates it again while the pod runs, within 90 seconds.
+    /// Whether it was deleted in the API server. The kubelet creates it again while the pod runs, within 90
+    /// seconds.
     pub(super) is_deleted: bool,
 }
 
@@ -101,7 +103,8 @@ impl StaticPod {
         self.manifest.as_ref().is_some_and(|manifest| manifest.uid == *uid)
     }
 
-    /// Removes the manifest. Copies the published pod first, so that it does not change if it stays after an edit.
+    /// Removes the manifest. Copies the published pod first, so that it does not change if it stays after an
+    /// edit.
     pub(super) fn remove_manifest(&mut self) {
         self.edit_age = EditAge::New;
         let Some(manifest) = self.manifest.take() else { return };
@@ -115,8 +118,8 @@ impl StaticPod {
         }
     }
 
-    /// Sets a new version of the manifest. Drops the kubelet's pod, unless the kubelet lists it and the manifest
-    /// states no UID.
+    /// Sets a new version of the manifest. Drops the kubelet's pod, unless the kubelet lists it and the
+    /// manifest states no UID.
     pub(super) fn replace_manifest(&mut self, manifest: SourcePod) {
         self.remove_manifest();
         let is_listed =
@@ -155,8 +158,8 @@ impl StaticPod {
         }
     }
 
-    /// Drops what a disconnected kubelet has listed, once a pod that was first seen later has a ready sandbox. Another
-    /// version of the kubelet gives the same manifest another UID, and may have no Pods API.
+    /// Drops what a disconnected kubelet has listed, once a pod that was first seen later has a ready
+    /// sandbox. Another version of the kubelet gives the same manifest another UID, and may have no Pods API.
     pub(super) fn drop_superseded_listing(&mut self) {
         let Some(Listed { identity: listed, .. }) = &self.listed else { return };
         let mut others = self.sandboxes.iter().filter(|it| it.uid != listed.uid && it.rank.has_ready_sandbox);
@@ -292,8 +295,8 @@ impl StaticPod {
         }
     }
 
-    /// The mirror of a pod that continues to run after an edit, for example because the edit changed only fields that
-    /// the kubelet does not know. `None` if the kubelet lists or runs the manifest's own pod.
+    /// The mirror of a pod that continues to run after an edit, for example because the edit changed only
+    /// fields that the kubelet does not know. `None` if the kubelet lists or runs the manifest's own pod.
     fn outlasting_mirror(&self) -> Option<&SourcePod> {
         if self.edit_age != EditAge::Applied {
             return None;
@@ -306,8 +309,8 @@ impl StaticPod {
         if !has_own_pod && self.has_ready_sandbox(&mirror.pod.uid) { Some(&mirror.pod) } else { None }
     }
 
-    /// Returns the pod with the time at which the kubelet first saw it. A restarted kubelet writes a new time to the pod,
-    /// but not to its sandbox and its mirror.
+    /// Returns the pod with the time at which the kubelet first saw it. A restarted kubelet writes a new time
+    /// to the pod, but not to its sandbox and its mirror.
     fn with_first_seen(&self, pod: SourcePod, identity: &KubeletIdentity) -> SourcePod {
         let same = self.identities().filter(|other| other.uid == identity.uid);
         let times = same.filter_map(|other| other.seen_at().zip(other.annotations.get(CONFIG_SEEN)));
@@ -337,8 +340,9 @@ impl StaticPod {
 
     /// Whether a mirror counts as proof of its pod.
     ///
-    /// Anyone who may create pods can create a mirror, so it needs a sandbox in the runtime, if there is a runtime. If
-    /// that may be the wrong runtime, a container in its status is enough, which only the kubelet writes.
+    /// Anyone who may create pods can create a mirror, so it needs a sandbox in the runtime, if there is a
+    /// runtime. If that may be the wrong runtime, a container in its status is enough, which only the kubelet
+    /// writes.
     fn is_mirror_genuine(&self, mirror: &Mirror, runtime: RuntimeEvidence) -> bool {
         let uid = &mirror.pod.uid;
         let has_sandbox = if mirror.is_deleted { self.has_ready_sandbox(uid) } else { self.has_sandbox(uid) };
@@ -458,7 +462,8 @@ impl KubeletPodSearch<'_> {
     }
 }
 
-/// Whether two pods are equal. Their bytes can differ nevertheless, because the kubelet also encodes empty fields.
+/// Whether two pods are equal. Their bytes can differ nevertheless, because the kubelet also encodes empty
+/// fields.
 fn is_equal(a: &SourcePod, b: &SourcePod) -> bool {
     matches!((pod_to_json(&a.pod), pod_to_json(&b.pod)), (Ok(a), Ok(b)) if a == b)
 }

@@ -15,7 +15,8 @@ use crate::wire::PodView;
 const PENDING: &[u8] = b"\x0a\x07Pending";
 
 impl StaticPods {
-    /// Records that the kubelet has listed all its pods. It does not run those that still have a provisional UID.
+    /// Records that the kubelet has listed all its pods. It does not run those that still have a provisional
+    /// UID.
     pub(in crate::pod) fn complete_kubelet_list(&mut self) {
         self.has_kubelet_list = true;
         for (key, _) in self.pods.iter().filter(|(_, entry)| entry.has_provisional_uid()) {
@@ -27,8 +28,8 @@ impl StaticPods {
         self.dirty.extend(edited.map(|(key, _)| key.clone()));
     }
 
-    /// Records that the kubelet no longer answers. It may still start pods, so its last list says nothing about new
-    /// manifests. A manifest that it did not list in time stays unpublished.
+    /// Records that the kubelet no longer answers. It may still start pods, so its last list says nothing
+    /// about new manifests. A manifest that it did not list in time stays unpublished.
     pub(in crate::pod) fn disconnect_kubelet(&mut self, now: Instant) {
         self.has_kubelet_list = false;
         for until in self.waiting.values_mut() {
@@ -104,7 +105,8 @@ impl StaticPods {
         }
 
         let mirror = &mut self.pods.entry(key.clone()).or_default().mirror;
-        // Saved pods can have the old version of an edited pod beside the new one. Only they have a deletion timestamp.
+        // Saved pods can have the old version of an edited pod beside the new one. Only they have a deletion
+        // timestamp.
         let is_terminating = PodView::parse(&pod.pod).is_ok_and(|pod| pod.deletion_timestamp.is_some());
         if is_terminating && mirror.as_ref().is_some_and(|other| other.pod.uid != *uid) {
             return;

@@ -1,7 +1,8 @@
 //! The static pods that were terminating before a restart.
 //!
-//! The kubelet and the mirror show such a pod for a while after its manifest was removed, and must not bring it back.
-//! But it may have been terminating only because a list had left it out. So it returns if it outlasts its grace period.
+//! The kubelet and the mirror show such a pod for a while after its manifest was removed, and must not bring
+//! it back. But it may have been terminating only because a list had left it out. So it returns if it
+//! outlasts its grace period.
 
 use std::collections::HashMap;
 use std::time::Instant;

@@ -74,7 +74,8 @@ fn seen_after(seconds: i64, pod: SourcePod) -> SourcePod {
     SourcePod { pod: PodEdit::new(&pod.pod).annotation(CONFIG_SEEN, &time).finish().unwrap(), ..pod }
 }
 
-/// The static pods and those that are published. Methods that change them return the UIDs of all published pods.
+/// The static pods and those that are published. Methods that change them return the UIDs of all published
+/// pods.
 struct Fixture {
     pods: StaticPods,
     now: Instant,
@@ -189,7 +190,8 @@ fn listed_pod_provides_metadata_and_spec_until_the_manifest_changes() {
     // The manifest was removed, and the kubelet notices this before the server.
     assert_eq!(fixture.unlist("old"), ["old"]);
     assert!(shows_listed_pod(&fixture, "old"));
-    // The manifest is edited. The kubelet lists the new version at once, but starts its containers much later.
+    // The manifest is edited. The kubelet lists the new version at once, but starts its containers much
+    // later.
     assert_eq!(fixture.set_manifests(&[manifest("v2", "a", "1")]), NO_PODS);
     // The kubelet's metadata counts, also where this server reads the manifest differently.
     assert_eq!(fixture.list(&mirror("new", "a", "other")), ["new"]);

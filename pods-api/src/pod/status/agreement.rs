@@ -1,8 +1,9 @@
 //! Finds the status on which kubelet and runtime agree, if what was shown before contradicts it.
 //!
-//! Such a report is usually just late. But a kubelet also forgets: after a reboot, it can run a failed pod again, wait
-//! for a container that had ended, or count restarts from zero. And a newer kubelet can have other rules. The cases can
-//! look the same, so the store waits for a newer report, and follows the kubelet if none comes.
+//! Such a report is usually just late. But a kubelet also forgets: after a reboot, it can run a failed pod
+//! again, wait for a container that had ended, or count restarts from zero. And a newer kubelet can have
+//! other rules. The cases can look the same, so the store waits for a newer report, and follows the kubelet
+//! if none comes.
 
 use std::time::Duration;
 

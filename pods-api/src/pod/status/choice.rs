@@ -1,4 +1,5 @@
-//! Decides whose word counts for a container: the kubelet's, the runtime's, or the status that was shown last.
+//! Decides whose word counts for a container: the kubelet's, the runtime's, or the status that was shown
+//! last.
 //!
 //! An *entry* is the `ContainerStatus` of one container of the spec. The *reported* entry is in the kubelet's
 //! report, and the *shown* entry is in the status that clients got last. Each restart of a container is a new
@@ -172,8 +173,8 @@ fn is_completion_disproved(shown: &v1::ContainerStatus, reported: &v1::Container
             .is_some_and(|waiting| !["", "PodInitializing"].contains(&waiting.reason()))
 }
 
-/// Whether the container of one entry came after that of another. Restart counts do not always show that, because a
-/// kubelet can count from 0 again after the runtime has lost all containers.
+/// Whether the container of one entry came after that of another. Restart counts do not always show that,
+/// because a kubelet can count from 0 again after the runtime has lost all containers.
 fn follows(entry: &v1::ContainerStatus, other: &v1::ContainerStatus) -> bool {
     is_later(entry::started_at(entry), entry::started_at(other))
         || (!entry.container_id().is_empty() && has_last_exit_of(entry, entry::bare_id(other.container_id())))

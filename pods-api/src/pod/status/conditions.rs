@@ -330,8 +330,9 @@ pub(super) fn is_initialized(status: &v1::PodStatus) -> bool {
     find(&status.conditions, INITIALIZED).is_some_and(|it| it.status() == "True")
 }
 
-/// The time at which the condition's status last changed: that of the old condition if the status is equal, or else
-/// now. A new condition gets its time from the runtime, so that it is equal after a restart of this server.
+/// The time at which the condition's status last changed: that of the old condition if the status is equal,
+/// or else now. A new condition gets its time from the runtime, so that it is equal after a restart of this
+/// server.
 fn transition_time(context: &Context<'_>, kind: &str, status: &str) -> Time {
     let mut shown = [context.inputs.previous, context.inputs.base].into_iter().flatten();
     let old = shown.find_map(|shown| find(&shown.conditions, kind));

@@ -22,7 +22,8 @@ pub(super) struct DerivedContainer<'a> {
     pub(super) status: v1::ContainerStatus,
     /// Whether `status` differs from the kubelet's entry.
     pub(super) differs_from_base: bool,
-    /// Whether the status has an entry for it. The kubelet never starts or lists an ephemeral container that comes too late.
+    /// Whether the status has an entry for it. The kubelet never starts or lists an ephemeral container that
+    /// comes too late.
     is_listed: bool,
 }
 
@@ -316,7 +317,8 @@ fn not_started_state(newest: &Container, furthest_entry: Option<&v1::ContainerSt
     }
 }
 
-/// Derives the status of a container that ran, and is missing from the runtime. The kubelet may know how it has ended.
+/// Derives the status of a container that ran, and is missing from the runtime. The kubelet may know how it
+/// has ended.
 fn lost(last: &v1::ContainerStatus) -> v1::ContainerStatus {
     let state = terminated_state(v1::ContainerStateTerminated {
         container_id: convert::text(last.container_id()),
@@ -347,8 +349,8 @@ fn not_created(context: &Context<'_>, spec: &SpecContainer<'_>) -> v1::Container
     }
 }
 
-/// Marks the removed init containers of an initialized pod as completed: they succeeded, and then the kubelet removed
-/// them.
+/// Marks the removed init containers of an initialized pod as completed: they succeeded, and then the kubelet
+/// removed them.
 fn complete_removed_init_containers(containers: &mut [DerivedContainer<'_>]) {
     for container in containers {
         let is_made_up =

@@ -1,7 +1,8 @@
 //! Converts the runtime's values to the types of a pod status.
 //!
-//! Go encodes each field that is not a pointer, even if it is empty, and so do these values. Otherwise the kubelet's next report would
-//! differ from an equal status of ours, and watchers would get a second event for the same change.
+//! Go encodes each field that is not a pointer, even if it is empty, and so do these values. Otherwise the
+//! kubelet's next report would differ from an equal status of ours, and watchers would get a second event for
+//! the same change.
 
 use pods_api_proto::runtime::v1::LinuxContainerUser;
 
@@ -30,7 +31,8 @@ pub(super) fn time(at: Option<UnixNanos>) -> Option<Time> {
     at.map(|at| time_from_seconds(at.seconds()))
 }
 
-/// Returns the start or end time of an ended container. If there is none, the kubelet shows the start of 1970.
+/// Returns the start or end time of an ended container. If there is none, the kubelet shows the start
+/// of 1970.
 fn time_or_epoch(at: Option<UnixNanos>) -> Time {
     time_from_seconds(at.map_or(0, UnixNanos::seconds))
 }
@@ -57,8 +59,8 @@ pub(super) fn exit(exit_code: i32, reason: &str, message: &str) -> v1::Container
     }
 }
 
-/// Returns how a container ended. Exit code 137 means that it was killed. Only the runtime's reason says whether it was
-/// out of memory.
+/// Returns how a container ended. Exit code 137 means that it was killed. Only the runtime's reason says
+/// whether it was out of memory.
 pub(super) fn terminated(container: &Container, runtime_name: &str) -> v1::ContainerStateTerminated {
     v1::ContainerStateTerminated {
         started_at: Some(time_or_epoch(container.started_at)),
@@ -77,7 +79,8 @@ pub(super) fn reason(reported: &str, exit_code: i32) -> &str {
     }
 }
 
-/// Sets the missing reason of an exit that only an event reported, after the runtime has removed the container.
+/// Sets the missing reason of an exit that only an event reported, after the runtime has removed the
+/// container.
 pub(super) fn set_missing_reason(terminated: &mut v1::ContainerStateTerminated) {
     terminated.reason = text(reason(terminated.reason(), terminated.exit_code()));
 }

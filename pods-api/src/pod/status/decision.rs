@@ -62,9 +62,11 @@ pub(crate) struct PodEvidence<'a> {
 pub(crate) struct StatusDecision {
     /// The encoded PodStatus to serve. `None` if the pod keeps that of its source.
     pub status: Option<Bytes>,
-    /// Whether the runtime must be read again, because the kubelet may know a container that the last read lacks.
+    /// Whether the runtime must be read again, because the kubelet may know a container that the last read
+    /// lacks.
     pub needs_read: bool,
-    /// How long to wait for a newer report, if kubelet and runtime agree, and only what was shown before makes the status differ.
+    /// How long to wait for a newer report, if kubelet and runtime agree, and only what was shown before
+    /// makes the status differ.
     pub dispute: Option<Duration>,
     /// The probes to run from now on. `None` unless this server probes the pod.
     pub probes: Option<ProbePlan>,

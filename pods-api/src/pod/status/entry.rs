@@ -3,7 +3,8 @@
 use super::view::{Container, RunState, RuntimePod};
 use super::{Time, v1};
 
-/// The kubelet's reason for the exit and the wait of a container that it has removed to restart the whole pod.
+/// The kubelet's reason for the exit and the wait of a container that it has removed to restart the whole
+/// pod.
 pub(super) const RESTARTING_ALL: &str = "RestartingAllContainers";
 
 /// How far a container has come, in the order in which it happens.
@@ -86,8 +87,8 @@ pub(super) fn started_at(entry: &v1::ContainerStatus) -> Option<Time> {
     }
 }
 
-/// Whether the kubelet has removed the container to restart the whole pod. The entry can still have its ID, but counts
-/// the next attempt.
+/// Whether the kubelet has removed the container to restart the whole pod. The entry can still have its ID,
+/// but counts the next attempt.
 pub(super) fn is_reset(entry: &v1::ContainerStatus) -> bool {
     waiting(entry).is_some_and(|waiting| waiting.reason() == RESTARTING_ALL)
 }

@@ -44,8 +44,8 @@ pub(super) fn is_made_up(exit: &v1::ContainerStateTerminated) -> bool {
     exit.reason() == convert::UNKNOWN
 }
 
-/// Whether nobody has seen this exit, and this server has concluded it from a reboot or an empty runtime. The kubelet's
-/// own conclusions have no container ID.
+/// Whether nobody has seen this exit, and this server has concluded it from a reboot or an empty runtime. The
+/// kubelet's own conclusions have no container ID.
 pub(super) fn is_presumed(exit: &v1::ContainerStateTerminated) -> bool {
     is_made_up(exit) && exit.message() == LOST && !exit.container_id().is_empty()
 }

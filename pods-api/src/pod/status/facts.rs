@@ -6,7 +6,8 @@ use super::entry::RESTARTING_ALL;
 use super::v1;
 use crate::wire::annotations::CONFIG_SOURCE;
 
-/// The action of a restart rule that removes all containers of the pod, and starts them again in the same sandbox.
+/// The action of a restart rule that removes all containers of the pod, and starts them again in the same
+/// sandbox.
 const RESTART_ALL: &str = "RestartAllContainers";
 
 /// The kind of a container.
@@ -83,7 +84,8 @@ impl<'a> PodFacts<'a> {
         }
     }
 
-    /// Whether the spec is known to be that of the pod's creation. Before Kubernetes 1.33, pods have no generation to show that.
+    /// Whether the spec is known to be that of the pod's creation. Before Kubernetes 1.33, pods have no
+    /// generation to show that.
     pub(super) fn is_unedited(&self) -> bool {
         // The deletion of a pod can count as a generation.
         self.is_static || self.generation == 1 || (self.is_deleted && self.generation == 2)

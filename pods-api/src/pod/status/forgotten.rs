@@ -1,8 +1,8 @@
 //! Keeps what the last status has and the kubelet's newer one does not.
 //!
-//! After a restart, the kubelet does not know the addresses of finished pods, the volume mounts of static pods, and
-//! since when a static pod has been as it is. It also notices most changes later than this server, and gives them that
-//! later time.
+//! After a restart, the kubelet does not know the addresses of finished pods, the volume mounts of static
+//! pods, and since when a static pod has been as it is. It also notices most changes later than this server,
+//! and gives them that later time.
 
 use std::borrow::Cow;
 
@@ -10,8 +10,8 @@ use super::entry::{self, bare_id};
 use super::{Time, phase, v1};
 use crate::pod::KUBELET_CONDITIONS;
 
-/// How much later than this server the kubelet may notice a change, in seconds. If the time of a condition differs
-/// more, the condition may have changed twice while the kubelet was not connected.
+/// How much later than this server the kubelet may notice a change, in seconds. If the time of a condition
+/// differs more, the condition may have changed twice while the kubelet was not connected.
 const MAX_LAG: i64 = 10;
 
 /// Returns the kubelet's `report`, corrected with four things from `previous`, the status that clients got

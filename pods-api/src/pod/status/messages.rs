@@ -1,5 +1,5 @@
-//! Termination messages: keeps those that were shown, and limits their size, so that a pod's status does not grow with
-//! what its containers write.
+//! Termination messages: keeps those that were shown, and limits their size, so that a pod's status does not
+//! grow with what its containers write.
 
 use super::view::Container;
 use super::{Context, convert, entry, v1};
@@ -9,8 +9,8 @@ const MAX_POD_BYTES: usize = 12 * 1024;
 
 /// Returns how a container ended, with the message that is known for it.
 ///
-/// The message is in files of the kubelet, which this server cannot read in a DaemonSet, and which are removed some
-/// time. So the kubelet's message comes first, and one that was shown does not get shorter.
+/// The message is in files of the kubelet, which this server cannot read in a DaemonSet, and which are
+/// removed some time. So the kubelet's message comes first, and one that was shown does not get shorter.
 pub(super) fn terminated(context: &Context<'_>, container: &Container) -> v1::ContainerStateTerminated {
     let mut terminated = convert::terminated(container, context.inputs.runtime_name);
     if let Some(reported) = message_in(context.inputs.base, container) {
@@ -23,7 +23,8 @@ pub(super) fn terminated(context: &Context<'_>, container: &Container) -> v1::Co
     terminated
 }
 
-/// The message that a status has for the exit of this container. That of an unknown exit is only a placeholder.
+/// The message that a status has for the exit of this container. That of an unknown exit is only a
+/// placeholder.
 fn message_in<'a>(status: Option<&'a v1::PodStatus>, container: &Container) -> Option<&'a str> {
     let entry = entry::find(status, &container.name)?;
     let exits = [entry::terminated(entry), entry::last_terminated(entry)].into_iter().flatten();

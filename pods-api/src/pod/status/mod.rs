@@ -1,12 +1,13 @@
 //! Edits the status that the kubelet reported for a pod, where the runtime or the kernel knows a newer fact.
 //!
-//! For example, the kubelet has reported a pod as ready, and the kernel now reports that its only container has exited. The served
-//! status is then the report (`base`), with that container terminated and with `Ready` false. All else stays as the kubelet wrote it.
-//! If the next report is older than that exit, the exit stays, because the status that was served last (`previous`) counts, too.
+//! For example, the kubelet has reported a pod as ready, and the kernel now reports that its only container
+//! has exited. The served status is then the report (`base`), with that container terminated and with `Ready`
+//! false. All else stays as the kubelet wrote it. If the next report is older than that exit, the exit stays,
+//! because the status that was served last (`previous`) counts, too.
 //!
-//! [`decide`] is the entry. [`choice`] says for each container whose word counts. [`reboot`] and [`agreement`] say when an earlier status
-//! no longer does. `README.md` beside this file has each rule with the kubelet's function that it follows. Nothing here does I/O or
-//! reads a clock.
+//! [`decide`] is the entry. [`choice`] says for each container whose word counts. [`reboot`] and
+//! [`agreement`] say when an earlier status no longer does. `README.md` beside this file has each rule with
+//! the kubelet's function that it follows. Nothing here does I/O or reads a clock.
 
 mod agreement;
 mod choice;
@@ -70,7 +71,8 @@ pub(crate) struct StatusInputs<'a> {
     /// The status that the kubelet reported.
     pub base: Option<&'a v1::PodStatus>,
     pub origin: BaseOrigin,
-    /// Whether `base` was received after `runtime` was listed. A container that only `base` has can then be a new one.
+    /// Whether `base` was received after `runtime` was listed. A container that only `base` has can then be a
+    /// new one.
     pub is_base_newer: bool,
     /// The status that was served last.
     pub previous: Option<&'a v1::PodStatus>,
@@ -183,14 +185,16 @@ fn restored_base<'a>(inputs: &StatusInputs<'a>, facts: &PodFacts<'_>) -> Option<
     let sandbox_created =
         inputs.runtime.active_sandbox().and_then(|sandbox| convert::time(sandbox.created_at));
     if begins_after_its_sandbox(inputs, facts) {
-        // After restarts of the kubelet and of this server, only the runtime shows how long a static pod has existed.
+        // After restarts of the kubelet and of this server, only the runtime shows how long a static pod has
+        // existed.
         let only_runtime = Context { inputs: StatusInputs { base: None, previous: None, ..*inputs }, facts };
         return Some(forgotten::restore(base, Some(&only_runtime.status()), sandbox_created));
     }
     Some(forgotten::restore(base, inputs.previous, sandbox_created))
 }
 
-/// Whether a static pod begins later than its sandbox, both in the kubelet's status and in the one that was served last.
+/// Whether a static pod begins later than its sandbox, both in the kubelet's status and in the one that was
+/// served last.
 fn begins_after_its_sandbox(inputs: &StatusInputs<'_>, facts: &PodFacts<'_>) -> bool {
     let created = sandbox_time(inputs.runtime, facts);
     let is_late = |status: &v1::PodStatus| forgotten::is_later(status.start_time, created);
@@ -272,7 +276,8 @@ impl<'a> Context<'a> {
         // A pod without a start time is new to the kubelet, which does not create its containers yet.
         let is_idle = (self.is_base_terminal() || base.start_time.is_none())
             && !entry::all(base).any(entry::is_running);
-        // A pod that the kubelet rejects after a reboot loses its entries, and its old containers stay in the runtime.
+        // A pod that the kubelet rejects after a reboot loses its entries, and its old containers stay in the
+        // runtime.
         let is_rejected = self.is_base_terminal() && entry::all(base).next().is_none();
         !has_runtime || (is_idle && runtime.is_absent()) || (is_rejected && !runtime.is_running())
     }
@@ -330,13 +335,14 @@ impl<'a> Context<'a> {
             && !phase::is_taken_back(self, base, containers)
     }
 
-    /// Whether the fields that only some kubelets have must wait for this one's report. Otherwise they could vanish again.
+    /// Whether the fields that only some kubelets have must wait for this one's report. Otherwise they could
+    /// vanish again.
     fn follows_kubelet(&self) -> bool {
         self.inputs.base.is_some() || self.inputs.expects_report
     }
 
-    /// Whether the user and the resources of a container may be shown before a report. Each kubelet with the Pods API has
-    /// them, and its report of a short container can come after that has ended.
+    /// Whether the user and the resources of a container may be shown before a report. Each kubelet with the
+    /// Pods API has them, and its report of a short container can come after that has ended.
     fn may_predict_settings(&self) -> bool {
         !self.follows_kubelet() || self.inputs.origin == BaseOrigin::Kubelet
     }
@@ -352,7 +358,8 @@ impl<'a> Context<'a> {
         self.inputs.base.is_some_and(|base| phase::is_terminal(base.phase()))
     }
 
-    /// `startTime`: that of the kubelet, or the last one, or else the time at which the first sandbox was created.
+    /// `startTime`: that of the kubelet, or the last one, or else the time at which the first sandbox was
+    /// created.
     fn start_time(&self) -> Option<Time> {
         let mut statuses = [self.inputs.base, self.inputs.previous].into_iter().flatten();
         statuses
@@ -360,7 +367,8 @@ impl<'a> Context<'a> {
             .or_else(|| sandbox_time(self.inputs.runtime, self.facts))
     }
 
-    /// The generation of the spec that the kubelet has processed. Never decreases. Kubernetes has this field from 1.33 on.
+    /// The generation of the spec that the kubelet has processed. Never decreases. Kubernetes has this field
+    /// from 1.33 on.
     fn observed_generation(&self) -> Option<i64> {
         let reported = match self.inputs.base {
             Some(base) => base.observed_generation,

@@ -67,7 +67,8 @@ fn ips_in(status: &v1::PodStatus) -> Vec<IpAddr> {
     status.pod_i_ps.iter().filter_map(|pod| pod.ip().parse().ok()).collect()
 }
 
-/// The first address of each family. The family of the node's first address comes first, or IPv4 if that is unknown.
+/// The first address of each family. The family of the node's first address comes first, or IPv4 if that is
+/// unknown.
 fn one_per_family(ips: &[IpAddr], node: Option<&IpAddr>) -> Vec<IpAddr> {
     let is_v4_first = node.is_none_or(|ip| ip.is_ipv4());
     let first_of = |is_v4: bool| ips.iter().copied().find(|ip| ip.is_ipv4() == is_v4);

@@ -1,4 +1,5 @@
-//! The node controller's mark: the `Ready=False` that it sets on the pods of a node whose kubelet does not report.
+//! The node controller's mark: the `Ready=False` that it sets on the pods of a node whose kubelet does not
+//! report.
 //!
 //! The mark says nothing about the pod, and a load balancer that believed it would lose all backends at once.
 

@@ -1,7 +1,8 @@
 //! The pod's phase.
 //!
-//! Kubelets differ in when a pod is pending again, so the phase goes back only if the kubelet's does. This server moves it forward,
-//! and only with proof: to `Running` with the start of a regular container, and to a final phase if nothing more can run.
+//! Kubelets differ in when a pod is pending again, so the phase goes back only if the kubelet's does. This
+//! server moves it forward, and only with proof: to `Running` with the start of a regular container, and to a
+//! final phase if nothing more can run.
 
 use prost::Message as _;
 
@@ -111,7 +112,8 @@ fn may_be_pending_again(context: &Context<'_>, containers: &[DerivedContainer<'_
     if !context.inputs.is_running_reported {
         return false;
     }
-    // While the kubelet holds back a final phase, it leaves the API server's phase as it is. A new mirror pod stays `Pending`.
+    // While the kubelet holds back a final phase, it leaves the API server's phase as it is. A new mirror pod
+    // stays `Pending`.
     let is_ending_static_pod = context.facts.is_static && final_phase(containers).is_some();
     !is_ending_static_pod
 }
@@ -238,8 +240,9 @@ fn has_unconfirmed_exit(container: &DerivedContainer<'_>) -> bool {
 
 /// Replaces a final phase by the one before, with its reason and message, because a container still runs.
 ///
-/// When the kubelet evicts a pod, or ends it after its deadline, it shows the final phase at once to callers on the
-/// node, but to the API server only after the last container has ended. The conditions change at once for both.
+/// When the kubelet evicts a pod, or ends it after its deadline, it shows the final phase at once to callers
+/// on the node, but to the API server only after the last container has ended. The conditions change at once
+/// for both.
 pub(super) fn hold_back(status: &mut v1::PodStatus, previous: Option<&v1::PodStatus>) {
     let Some(previous) = previous else {
         set_unfinished(status);

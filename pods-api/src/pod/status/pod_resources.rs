@@ -1,7 +1,7 @@
 //! The resources of a pod as a whole: `resources` and `allocatedResources` of its status.
 //!
-//! The kubelet reports them from Kubernetes 1.36 on. This module computes them only for a pod without a status from the
-//! kubelet.
+//! The kubelet reports them from Kubernetes 1.36 on. This module computes them only for a pod without a
+//! status from the kubelet.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Decides which probes this server runs for a pod, and where it may send them.
 //!
-//! A container has one probe at a time: its startup probe until that has succeeded, and then its readiness probe. A
-//! probe goes only to a container that the runtime shows as running, at an address of its sandbox or of the node.
+//! A container has one probe at a time: its startup probe until that has succeeded, and then its readiness
+//! probe. A probe goes only to a container that the runtime shows as running, at an address of its sandbox or
+//! of the node.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, SystemTime};
@@ -33,8 +34,8 @@ pub(crate) struct ContainerProbe {
     pub(crate) address: SocketAddr,
     /// Whether the spec names `localhost`, which is also `::1`.
     pub(crate) is_localhost: bool,
-    /// The node IP, if the pod has `hostNetwork`. It can come from a saved status, so the prober checks that the node
-    /// still has it.
+    /// The node IP, if the pod has `hostNetwork`. It can come from a saved status, so the prober checks that
+    /// the node still has it.
     pub(crate) node_ip: Option<IpAddr>,
     pub(crate) started_at: SystemTime,
     pub(crate) initial_delay: Duration,

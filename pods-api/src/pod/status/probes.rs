@@ -1,7 +1,7 @@
 //! `started` and `ready` of a container.
 //!
-//! The results of probes and `postStart` hooks come from the kubelet's last status. In an outage, the results of this
-//! server's own probes replace them.
+//! The results of probes and `postStart` hooks come from the kubelet's last status. In an outage, the results
+//! of this server's own probes replace them.
 
 use super::entry;
 use super::facts::{Role, SpecContainer};

@@ -8,8 +8,8 @@ const GUARANTEED: &str = "Guaranteed";
 const BURSTABLE: &str = "Burstable";
 const BEST_EFFORT: &str = "BestEffort";
 
-/// Returns the class of the pod's own resources, if these name CPU or memory. Otherwise, returns the class that all
-/// containers except ephemeral ones have, or `Burstable` if they differ.
+/// Returns the class of the pod's own resources, if these name CPU or memory. Otherwise, returns the class
+/// that all containers except ephemeral ones have, or `Burstable` if they differ.
 pub(super) fn class(facts: &PodFacts<'_>) -> &'static str {
     if let Some(resources) = facts.spec.resources.as_ref().filter(|resources| names_cpu_or_memory(resources))
     {

@@ -1,7 +1,7 @@
 //! What a reboot of the node does to a status: all containers end, and a pod in a final phase can run again.
 //!
-//! The kubelet keeps statuses only in memory. After a boot, it runs every static pod, and every other pod that has no
-//! final phase in the API server.
+//! The kubelet keeps statuses only in memory. After a boot, it runs every static pod, and every other pod
+//! that has no final phase in the API server.
 
 use prost::Message as _;
 
@@ -58,8 +58,9 @@ pub(crate) fn revise_saved(saved: SourcePod, has_rebooted: bool, now: Now) -> So
     saved.with_status(&encoded)
 }
 
-/// Whether an entry shows a container as running that started before the boot. The clock may have been set since, so ask
-/// this only about a container that the runtime lacks. For the same reason, a connected kubelet has the last word.
+/// Whether an entry shows a container as running that started before the boot. The clock may have been set
+/// since, so ask this only about a container that the runtime lacks. For the same reason, a connected kubelet
+/// has the last word.
 pub(super) fn ran_in_earlier_boot(inputs: &StatusInputs<'_>, entry: &v1::ContainerStatus) -> bool {
     let current = entry::find(inputs.base.filter(|_| inputs.origin == BaseOrigin::Kubelet), entry.name());
     entry::is_running(entry)
@@ -137,8 +138,9 @@ fn is_later_attempt(container: &Container, last: &v1::ContainerStatus) -> bool {
         || is_later(convert::time(container.created_at), entry::started_at(last))
 }
 
-/// Whether a container has ended no later than those of a status. The kubelet can omit a sidecar of an older sandbox. A read can also
-/// miss a container that starts just before the sandbox stops, and the kubelet never uses a stopped sandbox again.
+/// Whether a container has ended no later than those of a status. The kubelet can omit a sidecar of an older
+/// sandbox. A read can also miss a container that starts just before the sandbox stops, and the kubelet never
+/// uses a stopped sandbox again.
 fn has_ended_with(status: &v1::PodStatus, container: &Container, runtime: &RuntimePod) -> bool {
     let is_named = |it: &Container| entry::all(status).any(|entry| entry::is_about(entry, it));
     let mut in_newer_sandboxes = runtime.containers().iter().take_while(|it| it.sandbox != container.sandbox);

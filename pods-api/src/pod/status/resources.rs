@@ -15,7 +15,8 @@ use crate::wire::Quantity;
 
 /// The smallest CPU limit that a cgroup can express, in thousandths of a CPU.
 const MIN_CPU_LIMIT_MILLI: i128 = 10;
-/// The smallest number of CPU shares of a cgroup. They stand for about the same number of thousandths of a CPU.
+/// The smallest number of CPU shares of a cgroup. They stand for about the same number of thousandths of a
+/// CPU.
 const MIN_CPU_SHARES: i128 = 2;
 const SHARES_PER_CPU: i128 = 1024;
 

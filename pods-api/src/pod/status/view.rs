@@ -64,7 +64,8 @@ pub(crate) struct Sandbox {
 }
 
 impl Sandbox {
-    /// Whether it is ready, but has no pod IP. cri-dockerd shows that while the CNI plugin sets it up or tears it down.
+    /// Whether it is ready, but has no pod IP. cri-dockerd shows that while the CNI plugin sets it up or
+    /// tears it down.
     pub(crate) fn lacks_ips(&self) -> bool {
         self.is_ready
             && self.network == Some(SandboxNetwork::Pod)
@@ -151,8 +152,8 @@ pub(crate) struct RuntimePod {
 impl RuntimePod {
     /// Creates the result of a read that was requested at `requested_at`. Sorts the sandboxes and containers.
     ///
-    /// The attempt comes first, because creation times are wrong after the clock was set back. If attempts are equal,
-    /// the creation time decides, and then the ID.
+    /// The attempt comes first, because creation times are wrong after the clock was set back. If attempts
+    /// are equal, the creation time decides, and then the ID.
     pub(crate) fn new(
         requested_at: Instant,
         mut sandboxes: Vec<Sandbox>,
@@ -211,7 +212,8 @@ impl RuntimePod {
         self.containers.iter().filter(move |container| &*container.name == name)
     }
 
-    /// The last exit of the containers of each name, with its time. Older exits can leave a status and return to it.
+    /// The last exit of the containers of each name, with its time. Older exits can leave a status and return
+    /// to it.
     pub(crate) fn last_exits(&self) -> Vec<(&ContainerId, SystemTime)> {
         let exited_at = |it: &Container| it.unconfirmed_exit.and_then(|exit| exit.at).or(it.finished_at);
         let exits = self.containers.iter().filter_map(|container| {

@@ -119,7 +119,8 @@ impl<S: EventSink> StoreWriter<S> {
         }
     }
 
-    /// Passes the static pods of the API server or the kubelet to [`StaticPods`](crate::pod::static_pods::StaticPods).
+    /// Passes the static pods of the API server or the kubelet to
+    /// [`StaticPods`](crate::pod::static_pods::StaticPods).
     fn update_static_pods(&mut self, source: SourceId, affected: &AffectedPods) {
         for (uid, _) in affected {
             let pod = self.sources.static_pod(source, uid);

@@ -196,8 +196,8 @@ impl Exchange<'_> {
         self.api.answer_with(Some(&self.proxy.mirrors), self.caller, request, &self.request, self.received_at)
     }
 
-    /// Whether agents get a pod of this name, now or at the version from which the request continues. An empty
-    /// namespace means any.
+    /// Whether agents get a pod of this name, now or at the version from which the request continues. An
+    /// empty namespace means any.
     pub(super) fn has_pod(&self, namespace: &str, name: &str) -> bool {
         let steps = self.api.timeline.load();
         let start_of_watch = match self.target.parameters.version() {

@@ -29,7 +29,8 @@ use crate::proxy::{forward, lock};
 /// How long a response can take to begin. The API server gives up a request after a minute.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Anyone who can create pods can create many without roles. So their unread answers all count as those of one pod.
+/// Anyone who can create pods can create many without roles. So their unread answers all count as those of
+/// one pod.
 const POD_WITHOUT_ROLES: &str = "without roles";
 
 /// When a client should repeat a request, and a watch, that the API server has not answered.
@@ -233,7 +234,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// The answer if the API server has not responded. It makes client-go do what it would do after the same error.
+    /// The answer if the API server has not responded. It makes client-go do what it would do after the same
+    /// error.
     fn failure(&self, error: &SendError) -> KubernetesStatus {
         let message =
             format!("pods-api cannot forward this request to the API server: {error}; try again later");

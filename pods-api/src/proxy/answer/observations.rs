@@ -1,4 +1,5 @@
-//! Learns from the requests of an agent what later plans depend on: its mode, and what it has read at the API server.
+//! Learns from the requests of an agent what later plans depend on: its mode, and what it has read at the API
+//! server.
 
 use std::sync::atomic::Ordering;
 
@@ -13,11 +14,13 @@ use crate::proxy::plan::{Coverage, Read, Subject, Version};
 use crate::proxy::route::{PodScope, Route};
 
 impl Exchange<'_> {
-    /// Puts the agent into pass-through if its RBAC rules or its request show that the cache is not safe for it.
+    /// Puts the agent into pass-through if its RBAC rules or its request show that the cache is not safe for
+    /// it.
     pub(super) async fn observe_request(&self, route: &Route) {
         match route {
             Route::Pods(wanted, scope) => {
-                // A log shipper gets pods in all namespaces, but a controller lists those in which it has a Role.
+                // A log shipper gets pods in all namespaces, but a controller lists those in which it has a
+                // Role.
                 let lists_one_namespace = !wanted.namespace.is_empty() && *scope != PodScope::Unlimited;
                 let namespace = if lists_one_namespace { &wanted.namespace } else { self.agent.namespace() };
                 self.proxy.review_rules(self.agent, namespace).await;
@@ -134,7 +137,8 @@ impl Exchange<'_> {
         let store = self.api.service.store.clone();
         let note = move |version| proxy.note_pods_from_api_server(&agent, &store.load(), version);
 
-        // A list, or the initial events of a watch, can lack a deleted pod. The versions of the other pods do not show that.
+        // A list, or the initial events of a watch, can lack a deleted pod. The versions of the other pods do
+        // not show that.
         let resumes_watch = self.target.is_watch && self.target.version == Version::ApiServerHistory;
         if !resumes_watch {
             note(None);

@@ -1,7 +1,9 @@
-//! The names of the files that moved pods have beside their tokens, such as `service-ca.crt` on some platforms.
+//! The names of the files that moved pods have beside their tokens, such as `service-ca.crt` on some
+//! platforms.
 //!
-//! The authors of pods choose these names, and all moved pods of the node share one directory. So a name counts only if
-//! it cannot leave that directory or stand for one of the server's files, and only if the pod may mount a `hostPath`.
+//! The authors of pods choose these names, and all moved pods of the node share one directory. So a name
+//! counts only if it cannot leave that directory or stand for one of the server's files, and only if the pod
+//! may mount a `hostPath`.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -61,7 +63,8 @@ fn names(spec: &Value) -> BTreeSet<String> {
     sources.flat_map(paths).filter_map(first_component).take(MAX_NAMES_OF_POD).map(str::to_owned).collect()
 }
 
-/// Returns the paths of one source. Depending on its kind, they are in `items`, `path`, `keyPath` or a similar field.
+/// Returns the paths of one source. Depending on its kind, they are in `items`, `path`, `keyPath` or a
+/// similar field.
 fn paths(source: &Value) -> impl Iterator<Item = &str> {
     let fields = items(&source["items"]).chain([source]).filter_map(Value::as_object).flatten();
     let listed = fields.filter(|(key, _)| *key == "path" || key.ends_with("Path"));

@@ -1,4 +1,5 @@
-//! Labels the files for agents, so that SELinux lets every container read them. The kubelet does not label a `hostPath`.
+//! Labels the files for agents, so that SELinux lets every container read them. The kubelet does not label a
+//! `hostPath`.
 
 use std::path::Path;
 use std::{fmt, fs, io};
@@ -15,8 +16,9 @@ const SHARED: &str = "container_file_t:s0";
 pub(super) struct LabelFailure(Errno);
 
 impl LabelFailure {
-    /// Whether agents probably cannot read the files. A policy that refuses the label, as that of Bottlerocket does, or that
-    /// lacks its type, as that of Talos does, has its own way to let containers read the files of the node.
+    /// Whether agents probably cannot read the files. A policy that refuses the label, as that of
+    /// Bottlerocket does, or that lacks its type, as that of Talos does, has its own way to let containers
+    /// read the files of the node.
     pub(super) fn is_harmful(&self) -> bool {
         ![Errno::ACCESS, Errno::INVAL, Errno::OPNOTSUPP].contains(&self.0)
     }

@@ -1,8 +1,8 @@
 //! Caches the own Node and the namespaces.
 //!
-//! Each kind has one watch at the API server, which begins when an agent first asks for it. The cached objects keep the
-//! resource versions of the API server. So each request that they cannot answer can go there, and a client can continue
-//! at either server.
+//! Each kind has one watch at the API server, which begins when an agent first asks for it. The cached
+//! objects keep the resource versions of the API server. So each request that they cannot answer can go
+//! there, and a client can continue at either server.
 
 mod cached;
 mod follow;
@@ -102,7 +102,8 @@ impl ObjectCache {
         self.cached.borrow().objects.contains_key(name)
     }
 
-    /// Whether the request is a watch that needs changes which the cached objects do not have. It would expire here.
+    /// Whether the request is a watch that needs changes which the cached objects do not have. It would
+    /// expire here.
     pub(super) fn lacks_history_for(&self, request: &ObjectRequest) -> bool {
         let ObjectQuery::Watch(WatchParameters { start: StartAt::After(version), .. }) = request.query else {
             return false;

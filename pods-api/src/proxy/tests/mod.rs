@@ -41,8 +41,8 @@ const POD: &str = "/api/v1/namespaces/shop/pods/web";
 /// A watch without initial events.
 const WATCH: &str = "/api/v1/pods?watch=1&labelSelector=none";
 
-/// A node whose agents have the view `node` and one service account. `web` and `old` are plain, `pinned` has the
-/// annotation for the cache, and `ruled` is under an access rule.
+/// A node whose agents have the view `node` and one service account. `web` and `old` are plain, `pinned` has
+/// the annotation for the cache, and `ruled` is under an access rule.
 struct Node {
     server: FakeApiServer,
     access: Arc<MemoryAccess>,

@@ -24,12 +24,13 @@ const MAX_HEADERS: usize = 512;
 
 /// The connection. It opens with the first request, and again if the API server has closed it.
 ///
-/// A request takes the connection out until its response begins, so a cancelled request closes it. Nobody waits for the
-/// lock, because the client sends one request at a time.
+/// A request takes the connection out until its response begins, so a cancelled request closes it. Nobody
+/// waits for the lock, because the client sends one request at a time.
 #[derive(Default)]
 pub(in crate::proxy) struct DedicatedConnection(Mutex<Option<Http1Connection>>);
 
-/// An extension of a request. If the request opens a connection, the kernel does not enlarge its receive buffer.
+/// An extension of a request. If the request opens a connection, the kernel does not enlarge its receive
+/// buffer.
 #[derive(Clone, Copy)]
 pub(in crate::proxy) struct SmallWindow;
 

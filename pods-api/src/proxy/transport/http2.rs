@@ -1,6 +1,7 @@
 //! One HTTP/2 connection to the API server.
 //!
-//! This uses the crate `h2`, because hyper hides the result of pings, and how many bytes of a stream are unread.
+//! This uses the crate `h2`, because hyper hides the result of pings, and how many bytes of a stream are
+//! unread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,10 +1,12 @@
 //! The connections on which the requests of agents reach the API server.
 //!
-//! Watches are many, long and quiet, so they need pings. They and the access reviews share the HTTP/2 connections of
-//! their agent ([`AgentPool`]). Followed logs need pings, too, and have a second pool with smaller windows.
+//! Watches are many, long and quiet, so they need pings. They and the access reviews share the HTTP/2
+//! connections of their agent ([`AgentPool`]). Followed logs need pings, too, and have a second pool with
+//! smaller windows.
 //!
-//! Every other request uses an HTTP/1.1 connection that belongs to the client's connection ([`DedicatedConnection`]).
-//! So TCP is the flow control, no GOAWAY fails a write, and the load balancer chooses again when the client reconnects.
+//! Every other request uses an HTTP/1.1 connection that belongs to the client's connection
+//! ([`DedicatedConnection`]). So TCP is the flow control, no GOAWAY fails a write, and the load balancer
+//! chooses again when the client reconnects.
 
 mod http1;
 mod http2;
@@ -28,7 +30,8 @@ pub(super) struct SendError {
     pub(super) is_unprocessed: bool,
 }
 
-/// Counts the bytes of a response that have arrived and wait for the client. It is an extension of each response.
+/// Counts the bytes of a response that have arrived and wait for the client. It is an extension of each
+/// response.
 #[derive(Clone)]
 pub(super) struct Backlog(pub(super) Arc<dyn Fn() -> usize + Send + Sync>);
 

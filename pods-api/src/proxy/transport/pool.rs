@@ -1,7 +1,8 @@
 //! The HTTP/2 connections of one agent.
 //!
-//! A request takes the first connection that has room. If there is none, all waiting requests share one attempt to
-//! connect. A task watches over each connection, and closes it when it is dead, unused, or at an unhealthy API server.
+//! A request takes the first connection that has room. If there is none, all waiting requests share one
+//! attempt to connect. A task watches over each connection, and closes it when it is dead, unused, or at an
+//! unhealthy API server.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,13 +28,16 @@ const MAX_ATTEMPTS: usize = 8;
 /// A connection without streams is unused after this time without a request.
 const UNUSED_AFTER: Duration = Duration::from_secs(20);
 
-/// How often a connection asks for the health of its API server while nothing fails. That costs more than a ping.
+/// How often a connection asks for the health of its API server while nothing fails. That costs more than a
+/// ping.
 const CHECK_INTERVAL: Duration = Duration::from_secs(90);
 
-/// The shortest time before a check of a connection. After a check for a failure, the next one waits almost for the next ping.
+/// The shortest time before a check of a connection. After a check for a failure, the next one waits almost
+/// for the next ping.
 const CHECK_PAUSE: Duration = Duration::from_secs(5);
 
-/// The flow-control window of a stream. With a round trip of 20 ms, it limits a streaming list to at most 100 MB/s.
+/// The flow-control window of a stream. With a round trip of 20 ms, it limits a streaming list to at most 100
+/// MB/s.
 const WINDOW_BYTES: u32 = 2 << 20;
 /// A client can leave hundreds of logs unread, and each fills its window.
 const LOG_WINDOW_BYTES: u32 = 128 << 10;
@@ -67,7 +71,8 @@ struct PoolState {
     supervised: Vec<StreamHandle>,
     /// Whether a task keeps an HTTP/2 connection open for their sake.
     has_keeper: bool,
-    /// The agent's last token, for health checks. The API server closes an HTTP/2 connection after an anonymous request.
+    /// The agent's last token, for health checks. The API server closes an HTTP/2 connection after an
+    /// anonymous request.
     authorization: Option<HeaderValue>,
 }
 
@@ -87,7 +92,8 @@ impl AgentPool {
         self.observe(api_server, self.send(api_server, &connector, request)).await
     }
 
-    /// Sends any request on the connection that belongs to the client's. `is_long` says that its response may not end.
+    /// Sends any request on the connection that belongs to the client's. `is_long` says that its response may
+    /// not end.
     pub(in crate::proxy) async fn send_dedicated(
         self: &Arc<Self>,
         api_server: &Arc<HealthMonitor>,
@@ -365,7 +371,8 @@ impl AgentPool {
         sender.open_streams() > 0 || lock(&self.state).open.iter().any(is_recent)
     }
 
-    /// Asks the API server of this connection whether it is ready. One without etcd keeps its watches open and silent.
+    /// Asks the API server of this connection whether it is ready. One without etcd keeps its watches open
+    /// and silent.
     async fn is_peer_unhealthy(&self, sender: &Http2Sender) -> bool {
         // After a GOAWAY, the watches go on, but nothing can be asked.
         if !sender.accepts_requests() {

@@ -48,7 +48,8 @@ impl Locate for Known {
     fn add_waker(&self, _: &Waker) {}
 }
 
-/// Returns the pod's UID, and the container's name and ID. Or the refusal, after `?` if the pod may still appear.
+/// Returns the pod's UID, and the container's name and ID. Or the refusal, after `?` if the pod may still
+/// appear.
 fn find_as(grant: &str, pods: &[PodSketch], known: &Known, key: &LookupKey) -> Result<[String; 3], String> {
     let grant = match grant {
         "" => Grant::of_everything("uid=0"),

@@ -132,7 +132,8 @@ impl ApiPod {
     }
 }
 
-/// Returns a canonical pod as the kubelet serves it. A mirror pod becomes its static pod, which has `static_uid`.
+/// Returns a canonical pod as the kubelet serves it. A mirror pod becomes its static pod, which has
+/// `static_uid`.
 fn served_form(pod: &[u8], static_uid: Option<&PodUid>) -> Bytes {
     let mut edit = PodEdit::new(pod);
     edit.without_bookkeeping();
@@ -140,7 +141,8 @@ fn served_form(pod: &[u8], static_uid: Option<&PodUid>) -> Bytes {
         // Deleting a mirror pod does not stop the static pod: the kubelet creates a new mirror pod.
         edit.uid(uid.as_str()).without_deletion().without_generation();
         edit.without_annotation(CONFIG_MIRROR).without_owners("Node");
-        // Mirror pods of the kubelet have `file` or `http` there. Other users can create mirror pods without it.
+        // Mirror pods of the kubelet have `file` or `http` there. Other users can create mirror pods without
+        // it.
         if !PodView::of_metadata(pod).is_static() {
             edit.annotation(CONFIG_SOURCE, "file");
         }

@@ -1,4 +1,5 @@
-//! The loop of the `apiserver` thread: sends the store what the [`Reflector`] returns, and keeps the report current.
+//! The loop of the `apiserver` thread: sends the store what the [`Reflector`] returns, and keeps the report
+//! current.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -242,8 +243,8 @@ impl<S: FnMut(Update)> PodSource<S> {
         self.publish_report();
     }
 
-    /// Gets the Node, which shows that the API server knows its name. Sends its readiness, and its addresses if
-    /// they have changed. Returns whether the cluster may be another one than before.
+    /// Gets the Node, which shows that the API server knows its name. Sends its readiness, and its addresses
+    /// if they have changed. Returns whether the cluster may be another one than before.
     async fn read_node(&mut self, api: &Requests) -> Result<bool, ApiServerError> {
         self.report.restriction = None;
         self.has_node = false;
@@ -417,6 +418,7 @@ impl<S: FnMut(Update)> PodSource<S> {
 /// Waits, and then asks whether the API server can read its database.
 async fn ping(api: &Requests) -> Result<bool, ApiServerError> {
     sleep(PING_INTERVAL).await;
-    // The client sends the second request on a new connection. If that reaches a healthy API server, the watch ends.
+    // The client sends the second request on a new connection. If that reaches a healthy API server, the
+    // watch ends.
     Ok(api.has_database().await? || api.has_database().await?)
 }

@@ -1,8 +1,9 @@
 //! Pods from the API server.
 //!
-//! The source lists the pods of this node and then watches them. It gets the Node object first, because the API server
-//! answers a list for an unknown node with an empty list instead of an error. While the API server is unreachable, the
-//! source removes no pods. If the first list fails or is late, for any reason, it sends the saved pods.
+//! The source lists the pods of this node and then watches them. It gets the Node object first, because the
+//! API server answers a list for an unknown node with an empty list instead of an error. While the API server
+//! is unreachable, the source removes no pods. If the first list fails or is late, for any reason, it sends
+//! the saved pods.
 //!
 //! The source runs on the thread `apiserver`. Other threads receive its updates and read its status.
 
@@ -32,11 +33,12 @@ use crate::apiserver::{Connect, clock};
 use crate::pod::Update;
 use crate::util::lifecycle::AsyncThread;
 
-/// Starts the source. It calls `connect` before each attempt, and passes each update to `sink`, which may block.
+/// Starts the source. It calls `connect` before each attempt, and passes each update to `sink`, which may
+/// block.
 ///
 /// # Errors
-/// The thread or its runtime cannot be created. An unreachable API server is not an error: the source retries, and
-/// reports the problem in its status.
+/// The thread or its runtime cannot be created. An unreachable API server is not an error: the source
+/// retries, and reports the problem in its status.
 pub(crate) fn spawn(
     config: ApiServerConfig,
     connect: Connect<Client>,

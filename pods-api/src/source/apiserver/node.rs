@@ -74,8 +74,8 @@ fn host_ips(node: Node) -> Vec<IpAddr> {
     }
 }
 
-/// Returns the names of nodes that the user may have meant. Empty if the credentials do not allow listing nodes,
-/// for example those of a kubelet.
+/// Returns the names of nodes that the user may have meant. Empty if the credentials do not allow listing
+/// nodes, for example those of a kubelet.
 async fn similar_names(api: &Requests, name: &NodeName) -> Vec<String> {
     let target = format!("/api/v1/nodes?resourceVersion=0&limit={MAX_CANDIDATES}");
     let Ok(response) = api.get(&target, ACCEPT_METADATA, "list nodes").await else { return Vec::new() };
@@ -84,8 +84,8 @@ async fn similar_names(api: &Requests, name: &NodeName) -> Vec<String> {
     choose_similar(name.as_str(), list.items.into_iter().filter_map(|node| node.metadata.name).collect())
 }
 
-/// Chooses names with the same first label, such as `worker-1.example.com` for `worker-1`. If there are none, any
-/// names.
+/// Chooses names with the same first label, such as `worker-1.example.com` for `worker-1`. If there are none,
+/// any names.
 fn choose_similar(name: &str, mut names: Vec<String>) -> Vec<String> {
     let first_label = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
     names.sort_unstable();

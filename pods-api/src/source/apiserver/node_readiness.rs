@@ -1,4 +1,5 @@
-//! Polls the Node's condition `Ready` while the store asks for it. [`pod::outage`](crate::pod::outage) says why.
+//! Polls the Node's condition `Ready` while the store asks for it. [`pod::outage`](crate::pod::outage) says
+//! why.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Decodes responses with pods. No I/O.
 //!
-//! Pods are always returned as protobuf. A pod that arrives as protobuf keeps fields that this build does not know.
+//! Pods are always returned as protobuf. A pod that arrives as protobuf keeps fields that this build does not
+//! know.
 
 use bytes::Bytes;
 

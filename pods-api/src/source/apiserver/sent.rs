@@ -85,11 +85,13 @@ impl SentApiPods {
         Update::Set { source: SourceId::ApiServer, pods: accepted }
     }
 
-    /// Records a pod and returns it for the store. Returns `None` for a mirror pod with the UID of another pod.
+    /// Records a pod and returns it for the store. Returns `None` for a mirror pod with the UID of another
+    /// pod.
     ///
-    /// Every user who may create pods can create a mirror pod, with the UID of any other pod in its annotation. Only
-    /// the kubelet writes the status. So a mirror pod never replaces a pod of the API server, and replaces a mirror pod
-    /// with another name only if it has a status and the other one does not.
+    /// Every user who may create pods can create a mirror pod, with the UID of any other pod in its
+    /// annotation. Only the kubelet writes the status. So a mirror pod never replaces a pod of the API
+    /// server, and replaces a mirror pod with another name only if it has a status and the other one does
+    /// not.
     fn accept(&mut self, pod: &ApiPod) -> Option<SourcePod> {
         if pod.object.is_mirror
             && let Some(sent) = self.pods.get(&pod.uid)

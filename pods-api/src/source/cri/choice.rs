@@ -1,8 +1,8 @@
 //! Chooses the runtime that runs the node's pods.
 //!
-//! Many nodes have a second runtime, such as the containerd of Docker. It answers, often before the right one has
-//! started, but has no pods, or only old ones. So a runtime is certain only once it has listed a ready sandbox. Until
-//! then, the `runtime` thread also looks at the others.
+//! Many nodes have a second runtime, such as the containerd of Docker. It answers, often before the right one
+//! has started, but has no pods, or only old ones. So a runtime is certain only once it has listed a ready
+//! sandbox. Until then, the `runtime` thread also looks at the others.
 
 use std::path::PathBuf;
 use std::time::Duration;

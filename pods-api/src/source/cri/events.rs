@@ -1,11 +1,12 @@
 //! The container runtime's events: containerd's native event stream, or CRI's GetContainerEvents.
 //!
-//! containerd sends its native events to every subscriber. containerd 1.7 sends each event of its CRI stream to only one
-//! subscriber, so this server would take events away from the kubelet. The server uses the CRI stream with other
-//! runtimes. It also uses it with containerd 2.0 and later, which send each event to all, if the native service refuses.
+//! containerd sends its native events to every subscriber. containerd 1.7 sends each event of its CRI stream
+//! to only one subscriber, so this server would take events away from the kubelet. The server uses the CRI
+//! stream with other runtimes. It also uses it with containerd 2.0 and later, which send each event to all,
+//! if the native service refuses.
 //!
-//! An event causes a read of the pod. Only the exit of a container's first process is also shown before that read.
-//! Runs on the `runtime` thread.
+//! An event causes a read of the pod. Only the exit of a container's first process is also shown before that
+//! read. Runs on the `runtime` thread.
 
 use std::time::{Duration, Instant};
 
@@ -28,9 +29,9 @@ const FILTERS: [&str; 2] = [
     "namespace==k8s.io,topic~=\"^/tasks/(start|exit|oom|delete)$\"",
     "namespace==k8s.io,topic~=\"^/containers/(create|update|delete)$\"",
 ];
-/// How long a runtime has to refuse a stream. Many runtimes answer a subscription only with the first event, so a
-/// stream counts as open if it has not been refused within this time. CRI-O, in its default configuration, refuses by
-/// ending the stream at once.
+/// How long a runtime has to refuse a stream. Many runtimes answer a subscription only with the first event,
+/// so a stream counts as open if it has not been refused within this time. CRI-O, in its default
+/// configuration, refuses by ending the stream at once.
 const REFUSAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// Where events come from.
@@ -186,8 +187,8 @@ fn containerd_event(envelope: Envelope) -> Option<RuntimeEvent> {
     }
 }
 
-/// Converts the exit of a container's first process. Ignores processes that were executed in the container later: their
-/// ID differs from the container's.
+/// Converts the exit of a container's first process. Ignores processes that were executed in the container
+/// later: their ID differs from the container's.
 fn task_exit(task: TaskExit) -> Option<RuntimeEvent> {
     if task.id != task.container_id {
         return None;
@@ -198,7 +199,8 @@ fn task_exit(task: TaskExit) -> Option<RuntimeEvent> {
     Some(RuntimeEvent::Exited(task.container_id.into(), exit))
 }
 
-/// Converts the deletion of a task. containerd deletes it after the exit, and CRI's status calls then show the exit.
+/// Converts the deletion of a task. containerd deletes it after the exit, and CRI's status calls then show
+/// the exit.
 fn task_delete(task: TaskDelete) -> Option<RuntimeEvent> {
     let is_first_process = task.id.is_empty() || task.id == task.container_id;
     if !is_first_process {

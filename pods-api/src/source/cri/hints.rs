@@ -1,5 +1,5 @@
-//! Receives hints from other threads: from the `kernel` thread, and from the store when the kubelet reports a container
-//! that the runtime has not shown yet.
+//! Receives hints from other threads: from the `kernel` thread, and from the store when the kubelet reports a
+//! container that the runtime has not shown yet.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use crate::wire::number::{META_UID, POD_METADATA};
 use crate::wire::varint::{text_of, values_of};
 
 /// Hints that can be queued. When the queue is full, a hint is dropped and counted, and the reconciler lists
-/// everything. That costs the runtime less than so many single reads, so the length does not depend on the node's size.
+/// everything. That costs the runtime less than so many single reads, so the length does not depend on the
+/// node's size.
 const QUEUE_LENGTH: usize = 1024;
 
 /// The sending end of the hint queue. Cheap to clone.

@@ -1,8 +1,8 @@
 //! The pods of the container runtime as last read, and the reads that are due.
 //!
-//! Does no I/O and has no clock: the reconciler calls the runtime and passes the results in. Each result has the time
-//! at which it was requested, and never replaces one that was requested later. Lists show which pods have changed.
-//! Events show it earlier.
+//! Does no I/O and has no clock: the reconciler calls the runtime and passes the results in. Each result has
+//! the time at which it was requested, and never replaces one that was requested later. Lists show which pods
+//! have changed. Events show it earlier.
 
 mod events;
 mod expected;
@@ -25,7 +25,8 @@ use facts::ContainerFacts;
 use read_plan::ChangedPart;
 use tracked_pod::TrackedPod;
 
-/// The delays before a pod is read again after a container has failed. The runtime may report the reason OOMKilled late.
+/// The delays before a pod is read again after a container has failed. The runtime may report the reason
+/// OOMKilled late.
 const LATE_REASON_DELAYS: [Duration; 3] =
     [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(5)];
 
@@ -228,8 +229,8 @@ impl PodTracker {
         }
     }
 
-    /// Starts the next read, if there is one and a slot is free. Also returns what is known of the pod, unless the read
-    /// has to list it.
+    /// Starts the next read, if there is one and a slot is free. Also returns what is known of the pod,
+    /// unless the read has to list it.
     pub(super) fn next_read(&mut self) -> Option<(PodUid, Option<KnownPod>)> {
         let uid = self.queue.next()?;
         let known = match self.pods.get_mut(&uid) {
@@ -239,7 +240,8 @@ impl PodTracker {
         Some((uid, known))
     }
 
-    /// Starts over with a new connection: the next list causes a read of every pod, because another runtime may answer.
+    /// Starts over with a new connection: the next list causes a read of every pod, because another runtime
+    /// may answer.
     pub(super) fn start_over(&mut self) {
         self.queue.clear();
         self.lookups.clear();
@@ -302,8 +304,8 @@ impl PodTracker {
     }
 }
 
-/// Whether a container has failed since the last read, and may still get the reason OOMKilled. If it has succeeded
-/// although the kernel killed one of its processes, the event of that kill causes the reads.
+/// Whether a container has failed since the last read, and may still get the reason OOMKilled. If it has
+/// succeeded although the kernel killed one of its processes, the event of that kill causes the reads.
 fn has_new_failure(last: Option<&RuntimePod>, pod: &RuntimePod) -> bool {
     let old_containers = last.map_or(&[][..], RuntimePod::containers);
     let had_exited =

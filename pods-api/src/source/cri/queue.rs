@@ -1,8 +1,8 @@
 //! A queue of reads from the container runtime.
 //!
-//! Each key (a pod or a container) is queued at most once. New requests are served newest first. Retries of failed
-//! reads are served oldest first and use at most [`MAX_RETRIES`] of the [`MAX_READS`] slots, so that reads that hang
-//! cannot block the others.
+//! Each key (a pod or a container) is queued at most once. New requests are served newest first. Retries of
+//! failed reads are served oldest first and use at most [`MAX_RETRIES`] of the [`MAX_READS`] slots, so that
+//! reads that hang cannot block the others.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;

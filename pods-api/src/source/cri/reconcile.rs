@@ -1,8 +1,8 @@
 //! The loop that keeps the store up to date with the container runtime: lists, reads, events and hints.
 //!
-//! One task on the `runtime` thread owns all state. It lists everything once a second, or every 30 seconds while an
-//! event stream is open or [the kernel watches a quiet node](super::relist). While no runtime answers, all pods keep their
-//! last state, except that the ends of containers come from the kernel.
+//! One task on the `runtime` thread owns all state. It lists everything once a second, or every 30 seconds
+//! while an event stream is open or [the kernel watches a quiet node](super::relist). While no runtime
+//! answers, all pods keep their last state, except that the ends of containers come from the kernel.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -165,8 +165,8 @@ impl<S: FnMut(Update)> Reconciler<S> {
         });
     }
 
-    /// If the first list of the runtime is late, makes the store publish pods without it. Call this after each failure,
-    /// because the store refuses until another source has reported the status of a pod.
+    /// If the first list of the runtime is late, makes the store publish pods without it. Call this after
+    /// each failure, because the store refuses until another source has reported the status of a pod.
     fn limit_start_delay(&mut self) {
         let is_late = self.config.max_start_delay.is_some_and(|delay| self.started.elapsed() >= delay);
         if is_late && !self.has_sent_all {
@@ -174,7 +174,8 @@ impl<S: FnMut(Update)> Reconciler<S> {
         }
     }
 
-    /// Waits for `future` while there is no connection, and shows the ends of containers that the kernel reports.
+    /// Waits for `future` while there is no connection, and shows the ends of containers that the kernel
+    /// reports.
     async fn wait_disconnected<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = std::pin::pin!(future);
         let ended = self.pods.show_all_ends();

@@ -1,8 +1,8 @@
 //! Decides whether a runtime without events must be relisted. No I/O and no clock.
 //!
-//! The kernel reports each new cgroup and each exit. So while it watches all running containers and the node is quiet, a
-//! relist would find nothing. What the kernel cannot report follows some news, or concerns a container that is yet to
-//! start: a start error can come before the container has a cgroup.
+//! The kernel reports each new cgroup and each exit. So while it watches all running containers and the node
+//! is quiet, a relist would find nothing. What the kernel cannot report follows some news, or concerns a
+//! container that is yet to start: a start error can come before the container has a cgroup.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,8 @@ const QUIET_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Relist {
-    /// The longest time without a relist. It finds removed containers, and reports that the kernel has lost silently.
+    /// The longest time without a relist. It finds removed containers, and reports that the kernel has lost
+    /// silently.
     max_pause: Duration,
     last_relist: Instant,
     /// The revision of the served pods, and the number of hints.

@@ -38,8 +38,8 @@ pub struct RuntimeReport {
     pub next_attempt: Option<Instant>,
     /// What has happened since the start.
     pub counts: RuntimeCounts,
-    /// How often each field of the kubelet's status of a pod differed from the one derived from the runtime. Empty
-    /// before the first comparison.
+    /// How often each field of the kubelet's status of a pod differed from the one derived from the runtime.
+    /// Empty before the first comparison.
     pub differences: BTreeMap<&'static str, u64>,
     /// What the runtime has answered to the exits that the kernel has reported.
     pub kernel_exits: KernelExitReport,
@@ -122,13 +122,15 @@ impl KernelExitReport {
     }
 }
 
-/// The report, which several threads read and change. The lock is held only to copy the report or to set fields.
+/// The report, which several threads read and change. The lock is held only to copy the report or to set
+/// fields.
 #[derive(Debug, Default)]
 pub struct RuntimeStatus {
     report: Mutex<RuntimeReport>,
     /// The most that any chosen runtime has shown. Only the `runtime` thread uses it.
     usage: Mutex<RuntimeUse>,
-    /// The pods whose last read has timed out, each with the time of the first such read. The `runtime` thread writes it.
+    /// The pods whose last read has timed out, each with the time of the first such read. The `runtime`
+    /// thread writes it.
     hanging_reads: Mutex<BTreeMap<PodUid, Instant>>,
     /// The responses that the `runtime` thread cannot decode.
     pub(crate) undecodable_responses: Undecodable,

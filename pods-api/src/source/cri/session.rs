@@ -1,7 +1,8 @@
-//! The work on one connection to the runtime: the tasks that call it, its event stream, and when the next list is due.
+//! The work on one connection to the runtime: the tasks that call it, its event stream, and when the next
+//! list is due.
 //!
-//! Each call is a separate task, so that one that hangs blocks no other. [`super::reconcile`] owns the session and
-//! receives the results.
+//! Each call is a separate task, so that one that hangs blocks no other. [`super::reconcile`] owns the
+//! session and receives the results.
 
 use std::time::{Duration, Instant};
 
@@ -22,16 +23,17 @@ const STREAM_QUEUE_LENGTH: usize = 256;
 const MIN_LIST_INTERVAL: Duration = Duration::from_millis(2);
 /// The time until a failed list is retried.
 const FAILED_LIST_RETRY: Duration = Duration::from_secs(1);
-/// The minimum time between a failed list and the next one, even if an event or a hint requests it. Without this pause,
-/// they would put more load on a runtime that is in trouble.
+/// The minimum time between a failed list and the next one, even if an event or a hint requests it. Without
+/// this pause, they would put more load on a runtime that is in trouble.
 const FAILED_LIST_PAUSE: Duration = Duration::from_millis(200);
-/// A connection or an event stream that was open for this long works, so the delay before the next attempt starts at its minimum again.
+/// A connection or an event stream that was open for this long works, so the delay before the next attempt
+/// starts at its minimum again.
 pub(super) const STABLE_STREAM: Duration = Duration::from_secs(10);
 pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How often each pod is read even if no change is known.
 const REFRESH: Duration = Duration::from_secs(60);
-/// How often each pod is read while containerd sends events. These report changed limits, so only changes of images need
-/// the additional reads.
+/// How often each pod is read while containerd sends events. These report changed limits, so only changes of
+/// images need the additional reads.
 const REFRESH_WITH_EVENTS: Duration = Duration::from_secs(600);
 
 /// The result of a task.
@@ -252,7 +254,8 @@ impl RuntimeSession {
         self.request_list(now);
     }
 
-    /// Records that the stream has ended, and schedules the next attempt. A refused source is not tried again.
+    /// Records that the stream has ended, and schedules the next attempt. A refused source is not tried
+    /// again.
     pub(super) fn record_ended_stream(&mut self, source: EventSource, status: &Status) {
         let now = Instant::now();
         let source = source.as_str();

@@ -15,8 +15,8 @@ use crate::util::lifecycle::AsyncThread;
 /// How to follow the container runtime.
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
-    /// The sockets to try, in order. The server follows the first runtime that runs pods. Until one does, it follows
-    /// another one that answers.
+    /// The sockets to try, in order. The server follows the first runtime that runs pods. Until one does, it
+    /// follows another one that answers.
     pub sockets: Vec<PathBuf>,
     /// How long to wait for the response to a call.
     pub call_timeout: Duration,
@@ -26,11 +26,11 @@ pub struct RuntimeConfig {
     pub list_interval: Duration,
     /// The time between full lists with an event stream, or while the kernel watches a quiet node.
     pub list_interval_with_events: Duration,
-    /// The time between the first two lists with a new event stream. A runtime under load may start to send events
-    /// after the first list, and then only the second one shows the changes in between.
+    /// The time between the first two lists with a new event stream. A runtime under load may start to send
+    /// events after the first list, and then only the second one shows the changes in between.
     pub second_list: Duration,
-    /// How long clients wait for the runtime's first answer, if other sources know the status of pods. `None` for no
-    /// limit.
+    /// How long clients wait for the runtime's first answer, if other sources know the status of pods. `None`
+    /// for no limit.
     pub max_start_delay: Option<Duration>,
     /// Gets the first process of each running container. `None` if the kernel cannot report exits.
     pub exit_watcher: Option<Arc<dyn WatchExits>>,
@@ -69,11 +69,12 @@ pub struct RuntimeSource {
 }
 
 impl RuntimeSource {
-    /// Starts the `runtime` thread. It calls `sink` with every update for the store, and waits while `sink` blocks.
+    /// Starts the `runtime` thread. It calls `sink` with every update for the store, and waits while `sink`
+    /// blocks.
     ///
     /// # Errors
-    /// When the thread or its tokio runtime cannot be created. Without a container runtime the thread starts and
-    /// retries, and the status has the error.
+    /// When the thread or its tokio runtime cannot be created. Without a container runtime the thread starts
+    /// and retries, and the status has the error.
     pub fn spawn(config: RuntimeConfig, sink: impl FnMut(Update) + Send + 'static) -> io::Result<Self> {
         Self::resume(config, None, None, sink)
     }

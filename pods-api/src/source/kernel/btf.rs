@@ -1,8 +1,9 @@
-//! Reads the kernel's BTF, which describes its types (Documentation/bpf/btf.rst in the kernel source). Finds the
-//! offsets of fields and the types of the arguments of tracepoints.
+//! Reads the kernel's BTF, which describes its types (Documentation/bpf/btf.rst in the kernel source). Finds
+//! the offsets of fields and the types of the arguments of tracepoints.
 //!
-//! Existing crates either have a copyleft license or do not export the types. This reader indexes only the positions of
-//! the types, in about five megabytes of BTF. It limits the time and memory for malformed input. No I/O.
+//! Existing crates either have a copyleft license or do not export the types. This reader indexes only the
+//! positions of the types, in about five megabytes of BTF. It limits the time and memory for malformed input.
+//! No I/O.
 
 use std::ffi::CStr;
 use std::ops::Range;

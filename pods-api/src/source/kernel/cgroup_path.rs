@@ -1,8 +1,8 @@
 //! Parses cgroup paths: finds the pod and the container that a path belongs to. No I/O.
 //!
-//! The first component below the cgroup root that has the form of a pod determines the pod, even if its UID is unknown.
-//! So a container cannot pretend to be another pod by creating cgroups below its own. Paths in `user.slice` belong to
-//! no pod, because users can create cgroups there.
+//! The first component below the cgroup root that has the form of a pod determines the pod, even if its UID
+//! is unknown. So a container cannot pretend to be another pod by creating cgroups below its own. Paths in
+//! `user.slice` belong to no pod, because users can create cgroups there.
 //!
 //! The input is untrusted. The parser reads it once, does not allocate, and limits its length.
 
@@ -20,7 +20,8 @@ const CONTAINER_PREFIXES: [&str; 4] = ["cri-containerd-", "crio-", "docker-", "l
 const KATA_PREFIX: &str = "kata_";
 /// The prefix of the cgroup of CRI-O's monitor, which is not a container.
 const MONITOR_PREFIX: &str = "crio-conmon-";
-/// The suffixes of systemd units. A name with such a suffix is a container only if it has the prefix of a runtime.
+/// The suffixes of systemd units. A name with such a suffix is a container only if it has the prefix of a
+/// runtime.
 const UNIT_SUFFIXES: [&str; 5] = [".slice", ".scope", ".service", ".mount", ".socket"];
 /// The slice in which systemd lets users create cgroups with any name.
 const USERS: &str = "user.slice";
@@ -31,8 +32,9 @@ const QOS_CLASSES: [&str; 2] = ["burstable", "besteffort"];
 
 /// The cgroup below which pods are searched: `--cgroup-root`. Consists of path components.
 ///
-/// The default is the whole hierarchy. Two nodes need another value: one that runs in a pod of another cluster, so that
-/// the outer pod is not taken for a pod of this node, and one that a user runs in `user.slice`.
+/// The default is the whole hierarchy. Two nodes need another value: one that runs in a pod of another
+/// cluster, so that the outer pod is not taken for a pod of this node, and one that a user runs in
+/// `user.slice`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CgroupRoot(Vec<String>);
 
@@ -77,7 +79,8 @@ pub struct PodPath<'a> {
     pub parent: &'a str,
     /// The ID of the container or sandbox. `None` for the pod's own cgroup and for that of CRI-O's monitor.
     pub container: Option<&'a str>,
-    /// The number of components below that of the container, or below that of the pod if there is no container.
+    /// The number of components below that of the container, or below that of the pod if there is no
+    /// container.
     pub depth: usize,
 }
 
@@ -98,20 +101,21 @@ enum PathStart {
 }
 
 impl<'a> PodPath<'a> {
-    /// Parses a path below the cgroup mount, or a line of /proc/PID/cgroup. Returns `None` if it belongs to no pod.
+    /// Parses a path below the cgroup mount, or a line of /proc/PID/cgroup. Returns `None` if it belongs to
+    /// no pod.
     pub fn parse(input: &'a str, root: &CgroupRoot) -> Option<Self> {
         let found = Self::find(input, root)?;
         if found.is_of_user { None } else { Some(found.pod) }
     }
 
-    /// Whether a path looks like that of a pod, but is in `user.slice` below the root, where any user can create such a
-    /// path.
+    /// Whether a path looks like that of a pod, but is in `user.slice` below the root, where any user can
+    /// create such a path.
     pub(super) fn is_of_user(input: &str, root: &CgroupRoot) -> bool {
         PodPath::find(input, root).is_some_and(|found| found.is_of_user)
     }
 
-    /// Whether a path that has no pod below the root is that of a pod elsewhere. Then the root may be wrong. A pod that
-    /// contains the root does not count, because the node itself runs in it.
+    /// Whether a path that has no pod below the root is that of a pod elsewhere. Then the root may be wrong.
+    /// A pod that contains the root does not count, because the node itself runs in it.
     pub(super) fn is_beside_root(input: &str, root: &CgroupRoot) -> bool {
         let whole = CgroupRoot::default();
         let Some(pod) = PodPath::parse(input, &whole) else { return false };
@@ -285,8 +289,8 @@ fn take_container<'a>(parts: &mut Peekable<impl Iterator<Item = &'a str>>) -> Op
     Some(id)
 }
 
-/// Returns the first component after the `..` with which a path leaves the cgroup namespace of its reader. `None` for
-/// other paths.
+/// Returns the first component after the `..` with which a path leaves the cgroup namespace of its reader.
+/// `None` for other paths.
 pub(super) fn first_below_namespace(input: &str) -> Option<&str> {
     let mut parts = components(path_of(input));
     if parts.next() != Some("..") {
@@ -317,8 +321,8 @@ fn pod_of(part: &str) -> Option<(UidText<'_>, Option<&str>)> {
     Some((UidText::Verbatim(uid), None))
 }
 
-/// Splits `SLICE:RUNTIME:ID`. runc creates a cgroup with this name if the runtime uses the cgroupfs driver, but the
-/// kubelet passes a slice.
+/// Splits `SLICE:RUNTIME:ID`. runc creates a cgroup with this name if the runtime uses the cgroupfs driver,
+/// but the kubelet passes a slice.
 fn split_literal(part: &str) -> Option<(&str, &str)> {
     let (slice, rest) = part.split_once(':')?;
     let (runtime, id) = rest.split_once(':')?;
@@ -354,8 +358,8 @@ fn is_container_id(text: &str) -> bool {
     !text.is_empty() && text.len() <= 255 && text.bytes().all(is_allowed)
 }
 
-/// Whether a text is a UID of the usual form: a UUID with dashes (8-4-4-4-12), or 32 hexadecimal digits as for a static
-/// pod.
+/// Whether a text is a UID of the usual form: a UUID with dashes (8-4-4-4-12), or 32 hexadecimal digits as
+/// for a static pod.
 pub(crate) fn is_uid(text: &str) -> bool {
     const DASHES: [usize; 4] = [8, 13, 18, 23];
     let bytes = text.as_bytes();

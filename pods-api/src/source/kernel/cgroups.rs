@@ -1,9 +1,9 @@
 //! The cgroups of pods, by ID and by container.
 //!
-//! The `kernel` thread changes its own table and publishes clones of it. The maps are persistent data structures: a
-//! clone shares their memory, and readers never wait. Cgroups that containers create below their own have a separate
-//! limit, and each pod has a share of both limits. So a container cannot displace the cgroups of others. Removed
-//! cgroups have limits of their own, so they never displace one that exists.
+//! The `kernel` thread changes its own table and publishes clones of it. The maps are persistent data
+//! structures: a clone shares their memory, and readers never wait. Cgroups that containers create below
+//! their own have a separate limit, and each pod has a share of both limits. So a container cannot displace
+//! the cgroups of others. Removed cgroups have limits of their own, so they never displace one that exists.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -16,12 +16,14 @@ use super::cgroup_path::{CgroupRoot, PodPath, UidText};
 use crate::pod::{CgroupId, ContainerId};
 use crate::util::supported_node;
 
-/// The maximum number of cgroups that the runtime created for pods and containers. Above the limit, new ones are
-/// ignored.
+/// The maximum number of cgroups that the runtime created for pods and containers. Above the limit, new ones
+/// are ignored.
 const MAX_OWN: usize = 3 * supported_node::CGROUPS;
-/// The maximum number of cgroups that containers created below their own. Above the limit, new ones are ignored.
+/// The maximum number of cgroups that containers created below their own. Above the limit, new ones are
+/// ignored.
 const MAX_NESTED: usize = 16 * MAX_OF_POD;
-/// One pod's share of each of these two limits. It can keep as many removed cgroups, and then drops its oldest.
+/// One pod's share of each of these two limits. It can keep as many removed cgroups, and then drops its
+/// oldest.
 const MAX_OF_POD: usize = 1_024;
 /// The maximum number of removed cgroups in the table. Above the limit, the oldest is dropped.
 const MAX_RELEASED: usize = 2 * supported_node::CGROUPS;
@@ -40,11 +42,12 @@ pub(super) struct PodCgroup {
     pub(super) container: Option<ContainerId>,
     /// Whether this cgroup is below that of the container.
     pub(super) is_nested: bool,
-    /// Whether the runtime has created this cgroup, as far as its path shows. Only these are in the kernel's map.
+    /// Whether the runtime has created this cgroup, as far as its path shows. Only these are in the kernel's
+    /// map.
     pub(super) is_of_runtime: bool,
     pub(super) is_populated: bool,
-    /// Whether another user than the node's can have created the cgroup of the pod. The first reader that needs this
-    /// sets it.
+    /// Whether another user than the node's can have created the cgroup of the pod. The first reader that
+    /// needs this sets it.
     pub(super) is_forgeable: OnceLock<bool>,
     /// When it was removed. `None` while it exists.
     pub(super) released: Option<Instant>,
@@ -127,7 +130,8 @@ impl PodCgroups {
         self.by_container.len()
     }
 
-    /// Returns each cgroup that differs in `newer`, with its old and its new entry. Skips the memory that both share.
+    /// Returns each cgroup that differs in `newer`, with its old and its new entry. Skips the memory that
+    /// both share.
     pub(super) fn changes<'a>(&'a self, newer: &'a Self) -> impl Iterator<Item = CgroupChange<'a>> {
         self.by_id.diff(&newer.by_id).map(|change| match change {
             DiffItem::Add(id, new) => CgroupChange { id: *id, old: None, new: Some(new) },

@@ -1,7 +1,7 @@
 //! The thread `containers`: joins cgroups, pods and `/proc` into the events of `podsapi.v1.Containers`.
 //!
-//! It sleeps and keeps nothing while nobody watches. It is not a part of the `kernel` thread, because reading `/proc` would
-//! delay exits.
+//! It sleeps and keeps nothing while nobody watches. It is not a part of the `kernel` thread, because reading
+//! `/proc` would delay exits.
 
 mod first_process;
 mod namespace_checks;

@@ -1,10 +1,11 @@
-//! Events of cgroups and processes, and the interfaces of the `kernel` thread to the sources of events and to the
-//! kernel's map of cgroups.
+//! Events of cgroups and processes, and the interfaces of the `kernel` thread to the sources of events and to
+//! the kernel's map of cgroups.
 //!
 //! An event can be outdated when it arrives. Check the current state before relying on it.
 //!
-//! The event of a process names the cgroup of its container, also if the process runs in a cgroup below that. The
-//! eBPF programs only count the attachments, executions and exits of ordinary processes, and do not send them.
+//! The event of a process names the cgroup of its container, also if the process runs in a cgroup below that.
+//! The eBPF programs only count the attachments, executions and exits of ordinary processes, and do not send
+//! them.
 
 use std::os::fd::BorrowedFd;
 
@@ -20,7 +21,8 @@ pub enum KernelEvent {
         /// Its path in the hierarchy. Begins with `/`.
         path: String,
     },
-    /// A cgroup got its first process or lost its last one. This includes the processes of the cgroups below it.
+    /// A cgroup got its first process or lost its last one. This includes the processes of the cgroups below
+    /// it.
     CgroupPopulated {
         /// The cgroup.
         id: CgroupId,
@@ -50,8 +52,8 @@ pub trait Feed: Send {
 
     /// Calls `apply` with the pending events, in order. Never waits.
     ///
-    /// Returns `false` if more events are pending, so that the caller can do other work in between. In this case,
-    /// [`KernelEvent::EventsLost`] is reported only by a later call.
+    /// Returns `false` if more events are pending, so that the caller can do other work in between. In this
+    /// case, [`KernelEvent::EventsLost`] is reported only by a later call.
     fn drain(&mut self, apply: &mut dyn FnMut(KernelEvent)) -> bool;
 }
 
@@ -60,8 +62,8 @@ pub trait CgroupMap: Send {
     /// Writes the entry of a cgroup. Returns `false` if the map is full.
     fn put(&mut self, id: CgroupId, owner: &CgroupOwner) -> bool;
 
-    /// Makes the eBPF programs report the events of a pod or a container, if they have missed its creation. Returns
-    /// `false` if their map is full.
+    /// Makes the eBPF programs report the events of a pod or a container, if they have missed its creation.
+    /// Returns `false` if their map is full.
     fn track(&mut self, _id: CgroupId, _is_container: bool) -> bool {
         true
     }

@@ -1,9 +1,10 @@
-//! Watches the first processes of containers, whose exits are the exits of the containers. Used on the `kernel` thread.
+//! Watches the first processes of containers, whose exits are the exits of the containers. Used on the
+//! `kernel` thread.
 //!
-//! Only the container runtime knows which process is the first: hooks, exec probes and the runtime's own helpers run in
-//! the same cgroup. [`ExitWatcher`] adds the process that the runtime names to a map, and the eBPF programs then send an
-//! event with its wait status. They also keep that status in an array. So an exit is found even if it came before the
-//! entry, or if its event was lost.
+//! Only the container runtime knows which process is the first: hooks, exec probes and the runtime's own
+//! helpers run in the same cgroup. [`ExitWatcher`] adds the process that the runtime names to a map, and the
+//! eBPF programs then send an event with its wait status. They also keep that status in an array. So an exit
+//! is found even if it came before the entry, or if its event was lost.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use crate::pod::{CgroupId, ContainerId, Pid};
 pub struct FirstExit {
     /// The container.
     pub container: ContainerId,
-    /// The cgroup of the process when the runtime named it, if that is known. A privileged process can leave it.
+    /// The cgroup of the process when the runtime named it, if that is known. A privileged process can leave
+    /// it.
     pub first_cgroup: Option<CgroupId>,
     /// The last cgroup of the process.
     pub cgroup: CgroupId,
@@ -69,7 +71,8 @@ impl ExitWatcher {
 
     /// Whether a first process that has run in this cgroup still runs, there or elsewhere.
     pub fn outlives(&self, cgroup: CgroupId) -> bool {
-        // The programs remove the entry of a process before its cgroup becomes empty, unless the kernel skips them.
+        // The programs remove the entry of a process before its cgroup becomes empty, unless the kernel skips
+        // them.
         let runs = |pid: Pid| self.firsts.get(&pid.as_raw().cast_unsigned(), 0).is_ok() && is_running(pid);
         self.containers.iter().any(|(pid, watched)| watched.first_cgroup == Some(cgroup) && runs(*pid))
     }
@@ -90,8 +93,9 @@ impl ExitWatcher {
         self.containers.keys().copied().collect()
     }
 
-    /// Returns the exit of a process if its event was lost. Also stops watching a process that is gone without a known exit:
-    /// it ran outside of pods, its slot was reused, or the kernel has skipped the program.
+    /// Returns the exit of a process if its event was lost. Also stops watching a process that is gone
+    /// without a known exit: it ran outside of pods, its slot was reused, or the kernel has skipped the
+    /// program.
     pub(super) fn check(&mut self, pid: Pid) -> Option<FirstExit> {
         // Check this first, because a process fills its slot before it disappears.
         let is_gone = !exists(pid);

@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 
-/// The v1 controllers whose hierarchies are searched for pods, in this order. Not every controller has a path for each
-/// pod.
+/// The v1 controllers whose hierarchies are searched for pods, in this order. Not every controller has a path
+/// for each pod.
 pub(super) const V1_CONTROLLERS: [&str; 4] = ["cpu", "memory", "pids", "name=systemd"];
 
 /// A mounted hierarchy.
@@ -17,7 +17,8 @@ pub(super) struct Hierarchy {
     pub(super) mount: PathBuf,
     /// The path of the mounted directory in the hierarchy. Empty if the whole hierarchy is mounted.
     pub(super) mounted_path: String,
-    /// Whether this is cgroup2. Only there, eBPF programs can get the IDs of cgroups, and `cgroup.events` exists.
+    /// Whether this is cgroup2. Only there, eBPF programs can get the IDs of cgroups, and `cgroup.events`
+    /// exists.
     pub(super) is_v2: bool,
 }
 
@@ -85,7 +86,8 @@ impl Hierarchy {
         Some(format!("{}{separator}{below}", self.mounted_path))
     }
 
-    /// Returns the directory of a path in the hierarchy. `None` if the path is not below the mounted directory.
+    /// Returns the directory of a path in the hierarchy. `None` if the path is not below the mounted
+    /// directory.
     pub(super) fn directory_of(&self, path: &str) -> Option<PathBuf> {
         let below = path.strip_prefix(&*self.mounted_path)?;
         let is_at_component = below.is_empty() || below.starts_with('/');
@@ -136,7 +138,8 @@ pub(crate) fn is_cgroup_missing(path: &str) -> bool {
     !directories.is_empty() && directories.iter().all(|directory| matches!(directory.try_exists(), Ok(false)))
 }
 
-/// Decodes the octal escapes of mountinfo. Each backslash begins one, because the kernel escapes backslashes, too.
+/// Decodes the octal escapes of mountinfo. Each backslash begins one, because the kernel escapes backslashes,
+/// too.
 fn unescape(text: &str) -> Option<PathBuf> {
     let mut parts = text.split('\\');
     let mut path = parts.next()?.as_bytes().to_vec();

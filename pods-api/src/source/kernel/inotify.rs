@@ -1,8 +1,8 @@
 //! Gets events of cgroups from inotify, on nodes without eBPF. Runs on the `kernel` thread.
 //!
-//! [`InotifyFeed`] watches the directories in which the cgroups of pods and containers are created. In cgroup2, it also
-//! watches the file `cgroup.events` of each container, which changes when the last process exits. Cgroup v1 has no such
-//! file, so the end of a container is reported when its cgroup is removed.
+//! [`InotifyFeed`] watches the directories in which the cgroups of pods and containers are created. In
+//! cgroup2, it also watches the file `cgroup.events` of each container, which changes when the last process
+//! exits. Cgroup v1 has no such file, so the end of a container is reported when its cgroup is removed.
 //!
 //! The kernel often keeps the inotify watch of a removed cgroup, so [`InotifyFeed`] removes it.
 
@@ -27,8 +27,8 @@ use crate::util::supported_node;
 
 /// The buffer holds some hundred events.
 const BUFFER_BYTES: usize = 16_384;
-/// The maximum number of watches. Each pod and each container needs one. When the limit is reached, only scans find
-/// changes of the cgroups without a watch.
+/// The maximum number of watches. Each pod and each container needs one. When the limit is reached, only
+/// scans find changes of the cgroups without a watch.
 const MAX_WATCHES: usize = supported_node::CGROUPS.next_power_of_two();
 /// The file that shows whether a cgroup has processes.
 const EVENTS_FILE: &str = "cgroup.events";
@@ -68,7 +68,8 @@ pub(super) struct InotifyFeed {
     reported: HashMap<PathBuf, CgroupId>,
     /// Events for the next [`Feed::drain`].
     pending: Vec<KernelEvent>,
-    /// Why some cgroups are not watched: usually the node has no more inotify watches. `None` if all are watched.
+    /// Why some cgroups are not watched: usually the node has no more inotify watches. `None` if all are
+    /// watched.
     pub(super) shortage: Option<Errno>,
 }
 
@@ -88,8 +89,8 @@ impl InotifyFeed {
         })
     }
 
-    /// Watches the directories that a scan found. The next [`Feed::drain`] reports the cgroups that were created
-    /// between the scan and the watch.
+    /// Watches the directories that a scan found. The next [`Feed::drain`] reports the cgroups that were
+    /// created between the scan and the watch.
     pub(super) fn update_watches(&mut self, scan: &Scan) {
         self.shortage = None;
         self.node_user = NodeUser::of(&self.hierarchy, &self.root);
@@ -185,7 +186,8 @@ impl InotifyFeed {
             // The kernel returns the existing watch if there is one.
             Ok(watch) if self.watches.contains_key(&watch) => None,
             Ok(watch) => {
-                // An earlier directory at this path may still have a watch, because its removal was not reported.
+                // An earlier directory at this path may still have a watch, because its removal was not
+                // reported.
                 self.unwatch(path);
                 self.watches.insert(watch, watched);
                 self.by_path.insert(path.to_owned(), watch);

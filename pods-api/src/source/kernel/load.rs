@@ -1,7 +1,8 @@
-//! Loads, attaches and pins the eBPF programs that `build.rs` has embedded. Runs once, before the server starts its
-//! threads.
+//! Loads, attaches and pins the eBPF programs that `build.rs` has embedded. Runs once, before the server
+//! starts its threads.
 //!
-//! Existing cgroups are added to the maps after the programs are attached, so that no cgroup is missed in between.
+//! Existing cgroups are added to the maps after the programs are attached, so that no cgroup is missed in
+//! between.
 
 use std::error::Error;
 use std::io;
@@ -63,7 +64,8 @@ pub struct EbpfConfig {
     pub cgroup_root: CgroupRoot,
 }
 
-/// The default size of the ring buffer. It holds the events of 5,000 containers that end at once, or of 1,200 new cgroups.
+/// The default size of the ring buffer. It holds the events of 5,000 containers that end at once, or of 1,200
+/// new cgroups.
 pub const DEFAULT_RING_BYTES: u32 = 512 << 10;
 
 /// The attached programs, and the maps that the server uses. Dropping all parts detaches the programs.

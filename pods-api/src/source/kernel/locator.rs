@@ -1,9 +1,9 @@
-//! Finds the pods of processes, cgroups and containers, with the maps of the eBPF programs, the tables of the `kernel`
-//! thread, and `/proc`. Every thread can use it.
+//! Finds the pods of processes, cgroups and containers, with the maps of the eBPF programs, the tables of the
+//! `kernel` thread, and `/proc`. Every thread can use it.
 //!
-//! The maps can only show that a process is in a pod. That it is in none always comes from `/proc`. That a cgroup is in
-//! none needs proof, too: a scan or the eBPF programs must have seen its path. A cgroup that the tables merely lack can be
-//! that of a pod which has gone, or whose event was lost.
+//! The maps can only show that a process is in a pod. That it is in none always comes from `/proc`. That a
+//! cgroup is in none needs proof, too: a scan or the eBPF programs must have seen its path. A cgroup that the
+//! tables merely lack can be that of a pod which has gone, or whose event was lost.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
@@ -45,8 +45,8 @@ enum Membership {
     In(PodLocation),
     /// The process is in no pod. Contains its cgroup path, for messages.
     Outside(String),
-    /// The server cannot decide. The pod is unknown or not below the root, another user can have created the cgroup, or
-    /// the cgroup namespace hides a part of the path. Contains the cgroup path, for messages.
+    /// The server cannot decide. The pod is unknown or not below the root, another user can have created the
+    /// cgroup, or the cgroup namespace hides a part of the path. Contains the cgroup path, for messages.
     Unsure(String),
 }
 
@@ -128,7 +128,8 @@ impl Locator {
         Self { root, namespace: CgroupNamespace::of_this_process(), hierarchies, view, store }
     }
 
-    /// Whether other users than that of the node can create cgroups in the cgroup with this path, in any hierarchy.
+    /// Whether other users than that of the node can create cgroups in the cgroup with this path, in any
+    /// hierarchy.
     fn is_forgeable(&self, path: &str) -> bool {
         let is_cut_off = path.starts_with("/..");
         if is_cut_off {
@@ -143,11 +144,12 @@ impl Locator {
         })
     }
 
-    /// Finds out whether the process of `pidfd` is in a pod. `None` if this cannot be read, or if the process has
-    /// exited.
+    /// Finds out whether the process of `pidfd` is in a pod. `None` if this cannot be read, or if the process
+    /// has exited.
     fn membership(&self, pid: Pid, pidfd: BorrowedFd<'_>, pods: &Snapshot) -> Option<Membership> {
         let text = process_cgroups::read(pid)?;
-        // If the process is still alive after the read, its PID was not reused, so the text is about this process.
+        // If the process is still alive after the read, its PID was not reused, so the text is about this
+        // process.
         if !is_alive(pidfd) {
             return None;
         }
@@ -166,7 +168,8 @@ impl Locator {
         None
     }
 
-    /// Finds the pod of a cgroup that the eBPF programs have named. Applies the same rules as [`Membership::of`].
+    /// Finds the pod of a cgroup that the eBPF programs have named. Applies the same rules as
+    /// [`Membership::of`].
     fn locate_tracked(&self, id: CgroupId, pods: &Snapshot) -> Option<PodLocation> {
         let tables = self.view.tables();
         if !tables.is_v2 {
@@ -246,8 +249,8 @@ impl Locator {
         Located::NotYet(unknown())
     }
 
-    /// Finds a process in the maps. `has_ended` confirms a slot, which can be that of an earlier process with this ID if the
-    /// kernel has skipped `pods_fork`.
+    /// Finds a process in the maps. `has_ended` confirms a slot, which can be that of an earlier process with
+    /// this ID if the kernel has skipped `pods_fork`.
     fn locate_in_maps(&self, pid: Pid, pods: &Snapshot, has_ended: fn(Pid) -> bool) -> Option<PodLocation> {
         let processes = self.view.processes.as_ref()?;
         // A process fills its slot before it leaves the map, so this order cannot miss it.
@@ -279,7 +282,8 @@ impl Locator {
                      in a container, eBPF programs see other PIDs than the node, so look up the cgroup ID"
                 ));
             }
-            // For a thread that is not the first of its process, the error is EINVAL, and from Linux 6.9 on ENOENT.
+            // For a thread that is not the first of its process, the error is EINVAL, and from Linux 6.9 on
+            // ENOENT.
             Err(error) => {
                 return match thread_group(pid) {
                     Some(process) if process != pid => self.process(process, pods),

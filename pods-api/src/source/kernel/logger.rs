@@ -1,6 +1,7 @@
 //! Logs the messages of the eBPF programs, with `--log debug`.
 //!
-//! At other levels, the messages cost nothing: the level is a read-only global, so the verifier removes the code.
+//! At other levels, the messages cost nothing: the level is a read-only global, so the verifier removes the
+//! code.
 
 use aya::{Ebpf, EbpfLoader};
 use aya_log::{EbpfLogger, LEVEL};

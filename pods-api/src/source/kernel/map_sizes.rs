@@ -4,7 +4,8 @@ use pods_api_common::{ENDED_KEEP_NANOS, ENDED_SLOTS};
 
 use crate::util::supported_node;
 
-/// The entries that each step adds. A machine with up to 32 CPUs has no more PIDs by default (`kernel.pid_max`).
+/// The entries that each step adds. A machine with up to 32 CPUs has no more PIDs by default
+/// (`kernel.pid_max`).
 const STEP: usize = ENDED_SLOTS as usize;
 /// A machine gets one step for so many CPUs, or for so much memory.
 const CPUS_PER_STEP: usize = 8;

@@ -1,8 +1,8 @@
 //! Watches the cgroups and processes of pods, and finds the pod of a process, cgroup or container.
 //!
-//! `load` loads the eBPF programs once, before the server starts its threads. The `kernel` thread then handles their
-//! events, or those of inotify. Other threads use `locator`, which reads the maps of the programs, the tables of the
-//! `kernel` thread, and `/proc`.
+//! `load` loads the eBPF programs once, before the server starts its threads. The `kernel` thread then
+//! handles their events, or those of inotify. Other threads use `locator`, which reads the maps of the
+//! programs, the tables of the `kernel` thread, and `/proc`.
 
 pub mod btf;
 mod cgroup_path;

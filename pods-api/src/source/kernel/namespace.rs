@@ -1,9 +1,9 @@
 //! Converts cgroup paths from the server's cgroup namespace to paths in the whole hierarchy.
 //!
-//! In a container, the server usually has a cgroup namespace of its own. Then it sees all paths relative to the root of
-//! this namespace, for example `/../../kubepods-podX.slice/…` for another pod. To convert them, the server needs the
-//! path of the root, which no file contains. If the node's hierarchy is mounted into the container, the server can
-//! search it for the cgroup of its own process. It does so once, at the start.
+//! In a container, the server usually has a cgroup namespace of its own. Then it sees all paths relative to
+//! the root of this namespace, for example `/../../kubepods-podX.slice/…` for another pod. To convert them,
+//! the server needs the path of the root, which no file contains. If the node's hierarchy is mounted into the
+//! container, the server can search it for the cgroup of its own process. It does so once, at the start.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -12,7 +12,8 @@ use std::sync::OnceLock;
 use super::hierarchy::Hierarchy;
 use super::scan::children;
 
-/// The inode of the initial cgroup namespace (PROC_CGROUP_INIT_INO), in which paths begin at the root of the hierarchy.
+/// The inode of the initial cgroup namespace (PROC_CGROUP_INIT_INO), in which paths begin at the root of the
+/// hierarchy.
 const INITIAL_NAMESPACE: u64 = 0xEFFF_FFFB;
 
 /// The maximum number of directories that are searched. A node has a few for each container and service.
@@ -32,8 +33,8 @@ impl Default for CgroupNamespace {
 }
 
 impl CgroupNamespace {
-    /// Finds the namespace of this process. If its root cannot be found, returns the initial namespace. Then paths that
-    /// begin with `/..` cannot be converted.
+    /// Finds the namespace of this process. If its root cannot be found, returns the initial namespace. Then
+    /// paths that begin with `/..` cannot be converted.
     pub(super) fn of_this_process() -> Self {
         let is_initial =
             rustix::fs::stat("/proc/self/ns/cgroup").is_ok_and(|status| status.st_ino == INITIAL_NAMESPACE);
@@ -60,7 +61,8 @@ impl CgroupNamespace {
         Some(Self { root: Path::new("/").join(root) })
     }
 
-    /// Converts a path in this namespace to one in the whole hierarchy. Returns `None` if the path has too many `..`.
+    /// Converts a path in this namespace to one in the whole hierarchy. Returns `None` if the path has too
+    /// many `..`.
     pub(super) fn to_absolute(&self, path: &str) -> Option<String> {
         let mut absolute = self.root.clone();
         for component in Path::new(path).components() {

@@ -16,8 +16,8 @@ pub(super) struct EbpfProgram {
 /// The program that checks the peer of a socket. It is loaded, but not attached.
 pub(super) const PEER_PROGRAM: &str = "pods_peer";
 
-/// The other programs, in the order in which they are attached. Programs that remove map entries are attached before
-/// those that add them, so that no entry remains if its cgroup or process ends in between.
+/// The other programs, in the order in which they are attached. Programs that remove map entries are attached
+/// before those that add them, so that no entry remains if its cgroup or process ends in between.
 pub(super) const PROGRAMS: [EbpfProgram; 8] = [
     EbpfProgram { name: "pods_rmdir", tracepoint: "cgroup_rmdir", repair: Repair::Scan },
     EbpfProgram { name: "pods_exit", tracepoint: "sched_process_exit", repair: Repair::Sweep },

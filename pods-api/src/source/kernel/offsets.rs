@@ -1,8 +1,8 @@
-//! Computes the values of the read-only globals of the eBPF programs from the BTF of the running kernel: the offsets of
-//! fields, and which arguments some tracepoints have.
+//! Computes the values of the read-only globals of the eBPF programs from the BTF of the running kernel: the
+//! offsets of fields, and which arguments some tracepoints have.
 //!
-//! Also checks the type of each argument that the programs use. If the arguments of a tracepoint have changed, the
-//! server reports this instead of reading wrong data.
+//! Also checks the type of each argument that the programs use. If the arguments of a tracepoint have
+//! changed, the server reports this instead of reading wrong data.
 
 use super::btf::{Argument, Btf};
 use super::unavailable::EbpfUnavailable;

@@ -1,16 +1,18 @@
 //! Pins the eBPF programs and maps in the bpf file system, so that other programs can open them by name.
 //!
-//! Attachments are not pinned, so the kernel detaches the programs when the server exits, even if it is killed.
+//! Attachments are not pinned, so the kernel detaches the programs when the server exits, even if it is
+//! killed.
 //!
-//! The server locks the directory with its pins. The kernel releases the lock when the process exits. If the directory
-//! is locked, another server is running, and this one does not pin. Otherwise, the pins in it are from an earlier
-//! server.
+//! The server locks the directory with its pins. The kernel releases the lock when the process exits. If the
+//! directory is locked, another server is running, and this one does not pin. Otherwise, the pins in it are
+//! from an earlier server.
 //!
-//! A server that is about to take over pins in a directory of its own, and moves the pins when the other one has
-//! released the lock. It could not pin later, because it drops its capabilities.
+//! A server that is about to take over pins in a directory of its own, and moves the pins when the other one
+//! has released the lock. It could not pin later, because it drops its capabilities.
 //!
-//! A loaded eBPF program uses the same map until it is loaded again. So the maps that other programs read stay pinned
-//! when the server stops, and the next server continues with them. During a handover, both write the same entries.
+//! A loaded eBPF program uses the same map until it is loaded again. So the maps that other programs read
+//! stay pinned when the server stops, and the next server continues with them. During a handover, both write
+//! the same entries.
 
 use std::fs;
 use std::io;
@@ -32,7 +34,8 @@ const SHARED: [PinnedMap; 2] = [SMALL_MAP, LARGE_MAP];
 const SMALL_MAP: PinnedMap = PinnedMap { name: map::CGROUPS, pin: "pods_cgroups4k", entries: 4096 };
 const LARGE_MAP: PinnedMap =
     PinnedMap { name: map::LARGE_CGROUPS, pin: map::LARGE_CGROUPS, entries: MAP_ENTRIES };
-/// A second pin of the large map, which becomes [`map::CGROUPS`]. Unlike a new pin, a new name needs no capability.
+/// A second pin of the large map, which becomes [`map::CGROUPS`]. Unlike a new pin, a new name needs no
+/// capability.
 const SPARE: &str = "spare";
 /// `f_type` of the bpf filesystem (statfs(2)).
 const BPF_FS_MAGIC: u64 = 0xCAFE_4A11;
@@ -78,8 +81,8 @@ pub(super) struct Pins {
 }
 
 impl Pins {
-    /// Creates and locks the directory. Removes the pins of a server that was killed. `is_successor` is whether this
-    /// server will replace a running one.
+    /// Creates and locks the directory. Removes the pins of a server that was killed. `is_successor` is
+    /// whether this server will replace a running one.
     pub(super) fn take(is_successor: bool) -> Result<Self, PinsError> {
         mount_filesystem().map_err(PinsError::NoFilesystem)?;
         let directory = Path::new(DIRECTORY);
@@ -96,7 +99,8 @@ impl Pins {
         }
     }
 
-    /// Moves the pins to where they belong, unless they are there or the previous server still has that directory.
+    /// Moves the pins to where they belong, unless they are there or the previous server still has that
+    /// directory.
     pub(super) fn move_into_place(&mut self) -> Result<(), PinsError> {
         let Some(destination) = &self.destination else { return Ok(()) };
         let moved = Self::take_at(destination)?;
@@ -130,7 +134,8 @@ impl Pins {
         Ok(pins)
     }
 
-    /// Returns the paths of the maps that other programs read. If another map has such a pin, removes the pin.
+    /// Returns the paths of the maps that other programs read. If another map has such a pin, removes the
+    /// pin.
     pub(super) fn shared_maps(&self) -> io::Result<SharedPaths> {
         // The usual pin has the small map, unless a server has replaced that by the large one.
         let usual_pin = self.shared_path(map::CGROUPS);
@@ -149,7 +154,8 @@ impl Pins {
 
     /// Pins a map by its name in the programs.
     ///
-    /// The shared maps are pinned again, too: after a handover, a release removes every pin but [`map::CGROUPS`].
+    /// The shared maps are pinned again, too: after a handover, a release removes every pin but
+    /// [`map::CGROUPS`].
     pub(super) fn pin_map(&self, name: &str, map: &Map) -> io::Result<()> {
         let pin = SHARED.iter().find(|shared| shared.name == name).map_or(name, |shared| shared.pin);
         // A reader must find a pin at every moment, so the new pin replaces the old one by a rename.
@@ -202,7 +208,8 @@ impl Pins {
     }
 }
 
-/// Removes a pin unless its map has the expected type and one of these sizes. Returns the size if the pin stays.
+/// Removes a pin unless its map has the expected type and one of these sizes. Returns the size if the pin
+/// stays.
 fn keep_if_expected(path: &Path, sizes: &[u32]) -> io::Result<Option<u32>> {
     let size = size_of_shared_map(path).filter(|size| sizes.contains(size));
     if size.is_none() && path.exists() {

@@ -1,8 +1,8 @@
 //! Reads the cgroups of a process, even if its first thread has exited.
 //!
-//! `/proc/PID/cgroup` shows the cgroups of the first thread. In a v1 hierarchy, the kernel shows `/` for a thread that
-//! is exiting, even if other threads of the process continue to run. So a process in a pod could exit its first thread
-//! to look like a process of the host.
+//! `/proc/PID/cgroup` shows the cgroups of the first thread. In a v1 hierarchy, the kernel shows `/` for a
+//! thread that is exiting, even if other threads of the process continue to run. So a process in a pod could
+//! exit its first thread to look like a process of the host.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -16,11 +16,12 @@ use crate::pod::Pid;
 
 /// The maximum length of a file. It has one line for each hierarchy, with a path of at most PATH_MAX.
 const MAX_FILE_BYTES: u64 = 64 * 1024;
-/// The maximum number of threads that are tried. A process could start thousands of threads that exit during the read.
+/// The maximum number of threads that are tried. A process could start thousands of threads that exit during
+/// the read.
 const MAX_THREADS: usize = 32;
 
-/// Reads the cgroups of a process, one line for each hierarchy. Returns `None` if they cannot be read, or if all
-/// threads exit during the read.
+/// Reads the cgroups of a process, one line for each hierarchy. Returns `None` if they cannot be read, or if
+/// all threads exit during the read.
 pub(super) fn read(process: Pid) -> Option<String> {
     let text = read_file(&Path::new("/proc").join(process.to_string()))?;
     if may_be_of_exiting_thread(&text) { read_of_running_thread(process) } else { Some(text) }
@@ -53,8 +54,8 @@ pub(super) fn is_running(process: Pid) -> bool {
     threads.any(|thread| stat_if_running(&thread.path()).is_some())
 }
 
-/// Whether the thread may have been exiting while the kernel wrote these lines. In this case, at least the last line of
-/// a v1 hierarchy has the path `/`.
+/// Whether the thread may have been exiting while the kernel wrote these lines. In this case, at least the
+/// last line of a v1 hierarchy has the path `/`.
 fn may_be_of_exiting_thread(text: &str) -> bool {
     let mut lines = text.lines().rev().filter_map(ProcLine::parse);
     lines.find(|line| line.hierarchy != 0).is_some_and(|line| line.path == "/")
@@ -78,9 +79,9 @@ fn read_of_running_thread(process: Pid) -> Option<String> {
 
 /// Returns the start time of a thread. Returns `None` if the thread is exiting.
 ///
-/// If another thread executes a program, it takes over the ID and the start time of the first thread. So the first
-/// thread can seem to run before and after the read, although it has exited in between. This returns `None` for the
-/// first thread unless it is the only one.
+/// If another thread executes a program, it takes over the ID and the start time of the first thread. So the
+/// first thread can seem to run before and after the read, although it has exited in between. This returns
+/// `None` for the first thread unless it is the only one.
 fn start_if_running(thread: &Path, is_first: bool) -> Option<u64> {
     let stat = stat_if_running(thread)?;
     if is_first && stat.num_threads != 1 {

@@ -1,7 +1,9 @@
-//! Asks the eBPF programs about processes: in which cgroup one runs, how one has ended, and whether the process that
-//! connected a socket still has its ID. Every thread can ask. Each question is one system call that does not wait.
+//! Asks the eBPF programs about processes: in which cgroup one runs, how one has ended, and whether the
+//! process that connected a socket still has its ID. Every thread can ask. Each question is one system call
+//! that does not wait.
 //!
-//! The kernel can skip a program, so an entry does not prove that a process runs, nor a slot that it has ended.
+//! The kernel can skip a program, so an entry does not prove that a process runs, nor a slot that it has
+//! ended.
 
 use std::fmt;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
@@ -26,12 +28,14 @@ pub(crate) struct ProcessMaps {
     pub(super) outside: Array<MapData, u64>,
     /// Keeps the programs attached, so that the maps are current for as long as they can be read.
     pub(super) programs: Arc<Ebpf>,
-    /// Whether the server is in the node's PID namespace, so that the maps have the PIDs that the runtime reports.
+    /// Whether the server is in the node's PID namespace, so that the maps have the PIDs that the runtime
+    /// reports.
     pub(super) sees_pods: bool,
 }
 
 impl ProcessMaps {
-    /// The cgroup of a process that runs in a pod. `None` does not mean that it runs in no pod: the map can be full.
+    /// The cgroup of a process that runs in a pod. `None` does not mean that it runs in no pod: the map can
+    /// be full.
     pub(super) fn cgroup_of_running(&self, pid: Pid) -> Option<CgroupId> {
         self.running.get(&pid.as_raw().cast_unsigned(), 0).ok().map(|entry| CgroupId(entry.cgroup_id))
     }
@@ -67,7 +71,8 @@ impl ProcessMaps {
         self.check_peer(socket, CgroupId(0)) == Some(PeerState::Elsewhere as u32)
     }
 
-    /// Whether the process that connected a UNIX socket is in this container now. The answer does not depend on a map.
+    /// Whether the process that connected a UNIX socket is in this container now. The answer does not depend
+    /// on a map.
     pub(super) fn is_peer_in(&self, socket: BorrowedFd<'_>, cgroup: CgroupId) -> bool {
         self.check_peer(socket, cgroup) == Some(PeerState::InCgroup as u32)
     }
@@ -88,8 +93,8 @@ impl fmt::Debug for ProcessMaps {
     }
 }
 
-/// Whether a process or thread has this ID, even if it has exited. Unlike a path in `/proc`, this call allocates nothing in
-/// the kernel.
+/// Whether a process or thread has this ID, even if it has exited. Unlike a path in `/proc`, this call
+/// allocates nothing in the kernel.
 pub(super) fn exists(pid: Pid) -> bool {
     rustix::process::getpriority_process(rustix::process::Pid::from_raw(pid.as_raw())) != Err(Errno::SRCH)
 }

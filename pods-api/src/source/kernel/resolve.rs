@@ -8,11 +8,11 @@ pub(super) fn locate(path: &PodPath<'_>, pods: &Snapshot) -> Option<PodLocation>
     Some(PodLocation { pod: resolve(path.uid, pods)?, container: path.container.map(ContainerId::from) })
 }
 
-/// Returns the UID of the pod whose cgroup has this text in its name. Prefers a known pod. If no known pod matches,
-/// returns the UID in the text, provided that it has the usual form.
+/// Returns the UID of the pod whose cgroup has this text in its name. Prefers a known pod. If no known pod
+/// matches, returns the UID in the text, provided that it has the usual form.
 ///
-/// If the UID does not have the usual form, this searches all pods. Only a static pod can have such a UID, if its
-/// manifest sets `metadata.uid`.
+/// If the UID does not have the usual form, this searches all pods. Only a static pod can have such a UID, if
+/// its manifest sets `metadata.uid`.
 pub(super) fn resolve(text: UidText<'_>, pods: &Snapshot) -> Option<PodUid> {
     let is_known = |uid: &str| pods.get(uid).is_some() || pods.tombstones().get(uid).is_some();
     let usual = text.usual_uid();

@@ -1,8 +1,8 @@
 //! Reads events from the ring buffer of the eBPF programs. Used on the `kernel` thread.
 //!
-//! The programs count the events that they could not send. [`EventRing`] reports an increase of these counters as
-//! [`KernelEvent::EventsLost`], but only when the buffer is empty. The event causes a scan, and older events must not
-//! follow the scan: one of them could add a cgroup whose removal was lost.
+//! The programs count the events that they could not send. [`EventRing`] reports an increase of these
+//! counters as [`KernelEvent::EventsLost`], but only when the buffer is empty. The event causes a scan, and
+//! older events must not follow the scan: one of them could add a cgroup whose removal was lost.
 
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::{Arc, Mutex};
@@ -22,8 +22,8 @@ use crate::pod::{CgroupId, Pid};
 /// The number of events that one [`Feed::drain`] reads, so that the thread can do other work in between.
 const BATCH: usize = 2048;
 
-/// The ring buffer and the attached programs. Dropping this removes their pins. The programs are detached when the
-/// maps of processes are dropped, too.
+/// The ring buffer and the attached programs. Dropping this removes their pins. The programs are detached
+/// when the maps of processes are dropped, too.
 pub struct EventRing {
     pub(super) events: RingBuf<MapData>,
     pub(super) logger: Option<EbpfLogger<ToTracing>>,

@@ -1,4 +1,5 @@
-//! Scans a whole cgroup hierarchy. The `kernel` thread does so at the start, after events were lost, and regularly.
+//! Scans a whole cgroup hierarchy. The `kernel` thread does so at the start, after events were lost, and
+//! regularly.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -12,10 +13,11 @@ use super::hierarchy::Hierarchy;
 use super::node_user::NodeUser;
 use crate::pod::CgroupId;
 
-/// The maximum number of directories in a scan. A node has far fewer, but users can create any number of cgroups.
+/// The maximum number of directories in a scan. A node has far fewer, but users can create any number of
+/// cgroups.
 const MAX_DIRECTORIES: usize = 131_072;
-/// The maximum number of cgroups that are read below a container, and directly below a pod. A container can create any
-/// number.
+/// The maximum number of cgroups that are read below a container, and directly below a pod. A container can
+/// create any number.
 const MAX_OF_CONTAINER: usize = 256;
 /// The maximum depth of a scan.
 const MAX_DEPTH: usize = 64;
@@ -37,7 +39,8 @@ pub(super) struct Scan {
     pub(super) above_pods: BTreeSet<PathBuf>,
     /// The cgroups outside of pods. Of those below a cgroup of another user, it has only the first ones.
     pub(super) host_cgroups: BTreeSet<CgroupId>,
-    /// The first part of the hierarchy that could not be read, and the reason. `None` if the scan is complete.
+    /// The first part of the hierarchy that could not be read, and the reason. `None` if the scan is
+    /// complete.
     pub(super) missing: Option<String>,
 }
 
@@ -191,8 +194,8 @@ impl Directory {
     }
 }
 
-/// Scans a hierarchy. Finds no pods in directories that belong to other users. Skips directories that are removed during
-/// the scan.
+/// Scans a hierarchy. Finds no pods in directories that belong to other users. Skips directories that are
+/// removed during the scan.
 ///
 /// Fails only if the mount itself cannot be read.
 pub(super) fn scan(hierarchy: &Hierarchy, root: &CgroupRoot) -> io::Result<Scan> {
@@ -231,8 +234,8 @@ pub(super) fn descendants(container: &Path) -> io::Result<Vec<Directory>> {
     Ok(found)
 }
 
-/// Returns up to `limit` directories in a directory of a pod. What the pod itself can cause is no error: a removal, a
-/// path that is too long, or a mode that keeps the server out.
+/// Returns up to `limit` directories in a directory of a pod. What the pod itself can cause is no error: a
+/// removal, a path that is too long, or a mode that keeps the server out.
 pub(super) fn first_children(directory: &Path, limit: usize) -> io::Result<Vec<Directory>> {
     read_children(directory, limit).or_else(|error| match Errno::from_io_error(&error) {
         Some(Errno::NOENT | Errno::NODEV | Errno::NAMETOOLONG | Errno::ACCESS) => Ok(Vec::new()),

@@ -1,5 +1,5 @@
-//! The part of the machine that is this node: a cgroup subtree and a PID namespace. The eBPF programs ignore the rest, so
-//! several nodes can share a kernel, as in kind.
+//! The part of the machine that is this node: a cgroup subtree and a PID namespace. The eBPF programs ignore
+//! the rest, so several nodes can share a kernel, as in kind.
 
 use std::fs;
 use std::io;
@@ -22,7 +22,8 @@ const INITIAL_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
 pub(super) struct NodeScope {
     /// The ID of the mounted cgroup. The programs report paths below it.
     pub(super) mount_id: u64,
-    /// The directory of `--cgroup-root`. The programs know it by its path, because the kubelet can create it anew.
+    /// The directory of `--cgroup-root`. The programs know it by its path, because the kubelet can create it
+    /// anew.
     pub(super) root: PathBuf,
     /// That path below the mount. Empty for the mount itself.
     root_path: String,

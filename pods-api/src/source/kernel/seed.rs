@@ -1,5 +1,5 @@
-//! Adds the existing cgroups and processes of pods to the maps of the eBPF programs, so that the programs also report
-//! the end of containers that were started before the server.
+//! Adds the existing cgroups and processes of pods to the maps of the eBPF programs, so that the programs
+//! also report the end of containers that were started before the server.
 //!
 //! Runs once, after the programs are attached.
 

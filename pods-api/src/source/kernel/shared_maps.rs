@@ -1,8 +1,9 @@
-//! The two maps from which other programs read the pod of a cgroup (docs/bpf-map.md). Used on the `kernel` thread.
+//! The two maps from which other programs read the pod of a cgroup (docs/bpf-map.md). Used on the `kernel`
+//! thread.
 //!
-//! A map cannot grow, a loaded program keeps its map, and libbpf refuses a pinned map of another size than the program
-//! has declared. So the server writes the same entries to a small and a large map. The pin `pods_cgroups` names the
-//! small one, as in all releases, until that is full.
+//! A map cannot grow, a loaded program keeps its map, and libbpf refuses a pinned map of another size than
+//! the program has declared. So the server writes the same entries to a small and a large map. The pin
+//! `pods_cgroups` names the small one, as in all releases, until that is full.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +21,8 @@ pub(super) struct SharedMaps {
 }
 
 impl SharedMaps {
-    /// Continues with the maps of an earlier server. Removes the entries of cgroups that are gone, and copies the
-    /// others to the large map, which may be new.
+    /// Continues with the maps of an earlier server. Removes the entries of cgroups that are gone, and copies
+    /// the others to the large map, which may be new.
     pub(super) fn new(mut small: Entries, mut large: Entries, exists: impl Fn(u64) -> bool) -> Self {
         // The calls fail if the programs have just removed an entry.
         for map in [&mut small, &mut large] {
@@ -82,7 +83,8 @@ fn write(map: &mut Entries, id: u64, entry: &CgroupEntry) -> Result<(), MapError
     }
 }
 
-/// Reads a hash map. The result can be incomplete while entries are removed, because that restarts the iteration.
+/// Reads a hash map. The result can be incomplete while entries are removed, because that restarts the
+/// iteration.
 fn entries<K: aya::Pod + Ord, V: aya::Pod>(map: &HashMap<MapData, K, V>) -> BTreeMap<K, V> {
     map.iter().take(2 * MAP_ENTRIES as usize).filter_map(Result::ok).collect()
 }

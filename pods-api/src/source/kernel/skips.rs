@@ -1,8 +1,8 @@
 //! Counts the runs of the eBPF programs that the kernel has skipped.
 //!
-//! While a task is preempted in a program, the kernel skips that program for the other tasks of its CPU, and only counts
-//! this in the program's `recursion_misses`. Nothing wakes the server for it, so the control thread reads the counts every
-//! second.
+//! While a task is preempted in a program, the kernel skips that program for the other tasks of its CPU, and
+//! only counts this in the program's `recursion_misses`. Nothing wakes the server for it, so the control
+//! thread reads the counts every second.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd as _, BorrowedFd};
@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) enum Repair {
     /// Nothing. A process lacks its entry, so lookups read `/proc`.
     Nothing,
-    /// Removes the entries of processes that have ended. The event of its empty cgroup reports the end of a container.
+    /// Removes the entries of processes that have ended. The event of its empty cgroup reports the end of a
+    /// container.
     Sweep,
     /// Reads all cgroups and containers again, as after a full ring buffer.
     Scan,
@@ -29,8 +30,8 @@ struct ProgramSkips {
     /// The program's file in `/proc/self/fdinfo`.
     info: File,
     repair: Repair,
-    /// The count at the last [`Skips::update`]. The control thread writes it, and the `kernel` thread reads it. `Relaxed` is
-    /// enough, because waking that thread orders the accesses.
+    /// The count at the last [`Skips::update`]. The control thread writes it, and the `kernel` thread reads
+    /// it. `Relaxed` is enough, because waking that thread orders the accesses.
     seen: AtomicU64,
 }
 

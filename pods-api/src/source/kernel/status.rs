@@ -1,5 +1,5 @@
-//! The status of the eBPF programs, for metrics and `/readyz`. The `kernel` thread writes it, and the control thread
-//! reads it.
+//! The status of the eBPF programs, for metrics and `/readyz`. The `kernel` thread writes it, and the control
+//! thread reads it.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -30,8 +30,8 @@ pub(crate) type EbpfState = Result<Arc<EbpfStatus>, EbpfUnavailable>;
 
 /// The counters of the eBPF programs, and of the events that the server has read.
 ///
-/// Only the `kernel` thread changes the atomics, and scrapes read them. They do not depend on each other, so `Relaxed`
-/// is enough.
+/// Only the `kernel` thread changes the atomics, and scrapes read them. They do not depend on each other, so
+/// `Relaxed` is enough.
 pub struct EbpfStatus {
     pub(super) counters: PerCpuArray<MapData, Counters>,
     pub(super) unsent: PerCpuArray<MapData, [u64; EventKind::ALL.len()]>,
@@ -43,7 +43,8 @@ pub struct EbpfStatus {
     pub(super) pins_problem: Option<String>,
     /// Whether the pinned map of cgroups is missing although it was asked for, or is not that of this server.
     pub(super) lacks_pins: bool,
-    /// The control thread moves them, and the `kernel` thread changes `pods_cgroups`. They are removed with the latter.
+    /// The control thread moves them, and the `kernel` thread changes `pods_cgroups`. They are removed with
+    /// the latter.
     pub(super) pins: Weak<Mutex<Option<Pins>>>,
     pub(super) received: [AtomicU64; EventKind::ALL.len()],
     pub(super) map_failures: AtomicU64,
@@ -67,7 +68,8 @@ impl EbpfStatus {
         self.counters.get(&0, 0).map(|values| values.to_vec()).unwrap_or_default()
     }
 
-    /// After a handover, moves the pins into place once the previous server has removed its own. Call this every second.
+    /// After a handover, moves the pins into place once the previous server has removed its own. Call this
+    /// every second.
     pub(crate) fn check_pins(&self) {
         let Some(shared) = self.pins.upgrade() else { return };
         if let Some(pins) = lock(&shared).as_mut()
@@ -152,12 +154,14 @@ impl EbpfStatus {
         problems
     }
 
-    /// Whether other programs cannot read the map of cgroups, or miss entries in it. All other losses have a fallback.
+    /// Whether other programs cannot read the map of cgroups, or miss entries in it. All other losses have a
+    /// fallback.
     pub(crate) fn is_degraded(&self, now: Instant) -> bool {
         self.lacks_pins || self.problems(now).contains(&FULL_MAP)
     }
 
-    /// Records how many entries the small map of cgroups lacks. With the first one, pins the large map in its place.
+    /// Records how many entries the small map of cgroups lacks. With the first one, pins the large map in its
+    /// place.
     pub(super) fn set_overflow(&self, entries: usize) {
         let before = self.overflow.swap(entries, Ordering::Relaxed);
         let has_just_filled = before == 0 && entries > 0;

@@ -41,7 +41,8 @@ impl ProcessSweeper {
         let census = self.count_processes(&tracked, exists, pause);
 
         for number in census.gone {
-            // If the PID was just reused, the new process loses its entry. The programs still report its exit.
+            // If the PID was just reused, the new process loses its entry. The programs still report its
+            // exit.
             if self.processes.remove(&number).is_ok() {
                 self.status.count_own_entries(-1);
             }

@@ -3,7 +3,8 @@
 //! Without events, the thread scans more often. Without a hierarchy, the server
 //! detects the end of containers later, from the container runtime. The report shows each problem.
 //!
-//! Scans and sweeps take long on a dense node, so they pause to pass on the events that have arrived meanwhile.
+//! Scans and sweeps take long on a dense node, so they pause to pass on the events that have arrived
+//! meanwhile.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -32,13 +33,14 @@ use crate::util::supervisor::spawn_thread;
 
 /// The shortest time between requested scans, and between requested sweeps.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// The shortest pause before a requested scan, as a multiple of the duration of the last scan. With a thousand pods, a
-/// scan takes half a second, and a lookup requests one if the events may have missed a cgroup.
+/// The shortest pause before a requested scan, as a multiple of the duration of the last scan. With a
+/// thousand pods, a scan takes half a second, and a lookup requests one if the events may have missed a
+/// cgroup.
 const MIN_SCAN_PAUSE_FACTOR: u32 = 10;
 /// How long a scan or a sweep runs before it pauses for events.
 const MAX_EVENT_DELAY: Duration = Duration::from_micros(500);
-/// The time between scans while there are events. These scans find cgroups that inotify does not report: those that
-/// containers create below their own, and those below a new `kubepods` deep in the hierarchy.
+/// The time between scans while there are events. These scans find cgroups that inotify does not report:
+/// those that containers create below their own, and those below a new `kubepods` deep in the hierarchy.
 const SCAN_INTERVAL: Duration = Duration::from_secs(300);
 /// The time between scans if there are not enough inotify watches for all cgroups.
 const SCAN_INTERVAL_WITH_SHORTAGE: Duration = Duration::from_secs(30);
@@ -201,8 +203,8 @@ impl KernelLoop {
 
         self.scan();
         while !self.view.is_stopping() {
-            // Scan only after all pending events were applied. Otherwise, an old event could revert the result of the
-            // scan.
+            // Scan only after all pending events were applied. Otherwise, an old event could revert the
+            // result of the scan.
             if !self.handle_events() {
                 continue;
             }
@@ -219,7 +221,8 @@ impl KernelLoop {
         }
     }
 
-    /// Handles a batch of events and the deadlines, and publishes the tables. Returns whether no event is left.
+    /// Handles a batch of events and the deadlines, and publishes the tables. Returns whether no event is
+    /// left.
     fn handle_events(&mut self) -> bool {
         let is_drained = self.drain();
         // The tracker ignores the exit of a container whose cgroup it lacks.
@@ -230,7 +233,8 @@ impl KernelLoop {
         is_drained
     }
 
-    /// Handles the events that have arrived during a scan or a sweep. Cheap enough to call after each small step.
+    /// Handles the events that have arrived during a scan or a sweep. Cheap enough to call after each small
+    /// step.
     fn pause(&mut self) {
         if self.has_hierarchy() && self.next_pause <= Instant::now() {
             self.handle_events();
@@ -243,8 +247,8 @@ impl KernelLoop {
         self.tracker.is_v2 || self.tracker.is_scanned()
     }
 
-    /// Passes the pending events to the tracker. Reads only a limited number of events of the eBPF programs at a time.
-    /// Returns whether it has read all.
+    /// Passes the pending events to the tracker. Reads only a limited number of events of the eBPF programs
+    /// at a time. Returns whether it has read all.
     fn drain(&mut self) -> bool {
         let pods = self.store.load();
         let now = Instant::now();
@@ -487,7 +491,8 @@ impl KernelLoop {
         self.sweeps = Schedule::after_run(started, SCAN_INTERVAL);
     }
 
-    /// Scans the mounted hierarchies. Returns the first one with pods, or the first readable one if there are no pods.
+    /// Scans the mounted hierarchies. Returns the first one with pods, or the first readable one if there are
+    /// no pods.
     fn scan_mounted(&mut self, problems: &mut Vec<String>) -> Option<(Hierarchy, Scan)> {
         let mounted = match (self.mounted)() {
             Ok(mounted) => mounted,

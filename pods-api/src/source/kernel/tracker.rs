@@ -19,7 +19,8 @@ use crate::pod::{CgroupId, PodUid, RuntimeHint, Snapshot};
 const HINT_TIME: Duration = Duration::from_secs(10);
 const FIRST_RETRY: Duration = Duration::from_millis(10);
 const LAST_RETRY: Duration = Duration::from_secs(1);
-/// The time between the retries after the hints. All such cgroups are retried together, because there can be many.
+/// The time between the retries after the hints. All such cgroups are retried together, because there can be
+/// many.
 const LATE_RETRY: Duration = Duration::from_secs(5);
 /// The shortest time between two [`RuntimeHint::Everything`]. Each one causes a list of all containers.
 const EVERYTHING_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,8 +49,8 @@ pub(super) struct Tracker<H> {
     root: CgroupRoot,
     keep: Duration,
     cgroups: CgroupTable,
-    /// The new cgroups without a complete entry in the kernel's map, because their pod is unknown or the map is full.
-    /// Each is under the time of its next retry.
+    /// The new cgroups without a complete entry in the kernel's map, because their pod is unknown or the map
+    /// is full. Each is under the time of its next retry.
     pending: BTreeMap<(Instant, CgroupId), PendingCgroup>,
     /// The next retry of the cgroups whose hints have ended.
     late_retry: Option<Instant>,
@@ -152,8 +153,8 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
 
     /// Returns the cgroups that only the table has, and then those that only the scan has.
     ///
-    /// A scan leaves out cgroups, and events are applied while it runs. So the caller must look whether each of these exists
-    /// now, and then call [`Tracker::correct`].
+    /// A scan leaves out cgroups, and events are applied while it runs. So the caller must look whether each
+    /// of these exists now, and then call [`Tracker::correct`].
     pub(super) fn differences(&self, scan: &Scan) -> Vec<FoundCgroup> {
         let scanned: HashSet<_> = scan.cgroups.iter().map(|cgroup| cgroup.id).collect();
         let mut differences = Vec::new();
@@ -209,8 +210,9 @@ impl<H: FnMut(RuntimeHint)> Tracker<H> {
         }
     }
 
-    /// Reports the exit of a container's first process, if that process has run in the container's cgroup. Otherwise it
-    /// was something else, such as a virtual machine, and its exit code is not that of the container.
+    /// Reports the exit of a container's first process, if that process has run in the container's cgroup.
+    /// Otherwise it was something else, such as a virtual machine, and its exit code is not that of the
+    /// container.
     pub(super) fn exit(&mut self, exit: FirstExit) {
         if !self.is_v2 {
             return;

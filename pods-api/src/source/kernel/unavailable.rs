@@ -1,7 +1,7 @@
 //! The reasons why the server runs without eBPF. Each message says how to fix the problem.
 //!
-//! [`check_system`] detects most problems before the programs are loaded. The kernel would report all of them as EPERM,
-//! or with a page of verifier output.
+//! [`check_system`] detects most problems before the programs are loaded. The kernel would report all of them
+//! as EPERM, or with a page of verifier output.
 
 use std::io;
 
@@ -94,8 +94,8 @@ const FIRST_WITHOUT_MEMLOCK: (u32, u32) = (5, 11);
 /// `kernel.unprivileged_bpf_disabled` is set.
 const FIRST_WITH_OPEN_MAPS: (u32, u32) = (5, 19);
 
-/// Checks whether the programs can be loaded. On old kernels, also raises the limit of locked memory. Returns the
-/// cgroup2 hierarchy, which the programs need.
+/// Checks whether the programs can be loaded. On old kernels, also raises the limit of locked memory. Returns
+/// the cgroup2 hierarchy, which the programs need.
 pub(super) fn check_system() -> Result<Hierarchy, EbpfUnavailable> {
     let release = kernel_release();
     let version = version(&release);
@@ -145,7 +145,8 @@ fn is_confidential(modes: &str) -> bool {
     modes.split_whitespace().any(|word| matches!(word, "[confidentiality]" | "lockdown=confidentiality"))
 }
 
-/// Returns the missing capabilities that are required to load programs (capabilities(7)), followed by "is" or "are".
+/// Returns the missing capabilities that are required to load programs (capabilities(7)), followed by "is" or
+/// "are".
 fn missing_capabilities(effective: CapabilitySet) -> Option<String> {
     const NEEDED: [(CapabilitySet, &str); 2] =
         [(CapabilitySet::BPF, "CAP_BPF"), (CapabilitySet::PERFMON, "CAP_PERFMON")];

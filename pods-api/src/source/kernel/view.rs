@@ -18,7 +18,8 @@ use crate::pod::{ArcCell, ArcCellGuard, CgroupId, ContainerId, Pid, WatchExits};
 use crate::util::durations::format_age;
 use crate::util::{lock, supported_node};
 
-/// The most first processes that can wait for the `kernel` thread. The exits of further ones come from the runtime.
+/// The most first processes that can wait for the `kernel` thread. The exits of further ones come from the
+/// runtime.
 const MAX_NEW_FIRST_PROCESSES: usize = supported_node::CONTAINERS;
 
 /// The known cgroups at one moment.
@@ -27,7 +28,8 @@ pub(crate) struct KernelTables {
     pub(crate) cgroups: PodCgroups,
     /// Whether the cgroups are in cgroup2.
     pub(crate) is_v2: bool,
-    /// The cgroups up to this one are older than the last scan. If the tables lack one of them, no scan will find it.
+    /// The cgroups up to this one are older than the last scan. If the tables lack one of them, no scan will
+    /// find it.
     pub(super) scanned_up_to: u64,
     /// How many of the [`CgroupCount::Reported`] events the thread has read.
     pub(super) read_cgroups: u64,
@@ -72,7 +74,8 @@ impl KernelReport {
         self.lacks_processes || self.is_table_full || self.missing_root().is_some()
     }
 
-    /// The directory of `--cgroup-root`, if it does not exist now. The kubelet may create it after the server's start.
+    /// The directory of `--cgroup-root`, if it does not exist now. The kubelet may create it after the
+    /// server's start.
     pub(crate) fn missing_root(&self) -> Option<&PathBuf> {
         self.root.as_ref().filter(|root| matches!(root.try_exists(), Ok(false)))
     }
@@ -90,8 +93,8 @@ pub(crate) struct KernelView {
     report: Mutex<KernelReport>,
     /// Woken after each publication. The lock is held meanwhile, because waking never blocks.
     wakers: Mutex<Vec<Waker>>,
-    /// Set to request a scan, and cleared by the `kernel` thread. `Relaxed` is enough, because `wakeup` orders the
-    /// accesses.
+    /// Set to request a scan, and cleared by the `kernel` thread. `Relaxed` is enough, because `wakeup`
+    /// orders the accesses.
     is_scan_requested: AtomicBool,
     /// The same for a sweep of the processes.
     is_sweep_requested: AtomicBool,
@@ -121,7 +124,8 @@ impl KernelView {
         lock(&self.report).clone()
     }
 
-    /// The containers whose cgroup has processes. `None` unless the kernel reports each cgroup that appears or becomes empty.
+    /// The containers whose cgroup has processes. `None` unless the kernel reports each cgroup that appears
+    /// or becomes empty.
     pub(crate) fn watched_containers(&self) -> Option<HashSet<ContainerId>> {
         let report = self.report();
         let tables = self.tables();

@@ -14,14 +14,15 @@ pub(crate) struct UpstreamConfig {
     pub socket: PathBuf,
     /// The delay after the first failure. It doubles with each further failure.
     pub first_delay: Duration,
-    /// The longest delay between two attempts to connect, and so the time until the source detects a new kubelet.
+    /// The longest delay between two attempts to connect, and so the time until the source detects a new
+    /// kubelet.
     pub max_delay: Duration,
     /// The timeout of a call. A watch must send its initial events within this time.
     pub call_timeout: Duration,
     /// The source keeps its pods if a list is larger.
     pub list_limit: ListLimit,
-    /// The interval between lists while pods change. The kubelet allows 100 requests a second from all clients
-    /// together.
+    /// The interval between lists while pods change. The kubelet allows 100 requests a second from all
+    /// clients together.
     pub min_list_interval: Duration,
     /// The longest interval between lists, except at rest.
     pub max_list_interval: Duration,

@@ -16,7 +16,8 @@ use crate::util::file_version::FileVersion;
 
 /// The longest message with one pod. Lists have a limit of their own.
 pub(super) const MAX_EVENT_BYTES: usize = 256 << 20;
-/// The flow-control window of the stream and the connection. It allows a list of several megabytes in few round trips.
+/// The flow-control window of the stream and the connection. It allows a list of several megabytes in few
+/// round trips.
 const WINDOW: u32 = 4 << 20;
 
 /// Returns the version of the socket's file. It changes when another process replaces the socket.
@@ -37,7 +38,8 @@ pub(super) async fn connect(socket: &Path, timeout: Duration) -> Result<Channel,
     let mut node = NodeClient::new(channel.clone());
     match within("WhoAmI", timeout, node.who_am_i(WhoAmIRequest {})).await? {
         Err(status) if status.code() == Code::Unimplemented => Ok(channel),
-        // An error with a source did not come from the server: the connection was lost, or the protocol is not gRPC.
+        // An error with a source did not come from the server: the connection was lost, or the protocol is
+        // not gRPC.
         Err(status) if std::error::Error::source(&status).is_some() => {
             Err(UpstreamError::call("WhoAmI", status))
         }

@@ -49,7 +49,8 @@ impl UpstreamError {
         }
     }
 
-    /// Whether no kubelet serves the Pods API on this node. Otherwise there is a kubelet, but it does not respond.
+    /// Whether no kubelet serves the Pods API on this node. Otherwise there is a kubelet, but it does not
+    /// respond.
     pub(super) fn is_absence(&self) -> bool {
         matches!(self, Self::NoSocket(_) | Self::PodsApi(_))
     }
@@ -58,8 +59,8 @@ impl UpstreamError {
     pub(super) fn is_expected(&self) -> bool {
         match self {
             Self::NoSocket(_) | Self::PodsApi(_) | Self::NotReady(_) | Self::Closed => true,
-            // A stopping kubelet ends its watches with one of these. `ResourceExhausted` can also mean that a watch was
-            // too slow, or that the rate limit was exceeded.
+            // A stopping kubelet ends its watches with one of these. `ResourceExhausted` can also mean that a
+            // watch was too slow, or that the rate limit was exceeded.
             Self::Call { status, .. } => {
                 matches!(status.code(), Code::Unavailable | Code::ResourceExhausted | Code::Cancelled)
             }

@@ -1,4 +1,5 @@
-//! Schedules the lists: soon after a change, then at increasing intervals, and hardly ever at rest. No clock, no I/O.
+//! Schedules the lists: soon after a change, then at increasing intervals, and hardly ever at rest. No clock,
+//! no I/O.
 
 use std::time::{Duration, Instant};
 
@@ -6,10 +7,11 @@ use super::config::UpstreamConfig;
 
 /// The delay of a list after a change. The kubelet needs some time to process the change.
 const CHANGE_DELAY: Duration = Duration::from_millis(100);
-/// The interval between lists is at least this many times the duration of a list. This limits the load on a kubelet
-/// with thousands of pods to 5% of the time.
+/// The interval between lists is at least this many times the duration of a list. This limits the load on a
+/// kubelet with thousands of pods to 5% of the time.
 const MIN_INTERVAL_FACTOR: u32 = 20;
-/// The interval between lists at rest, in case that neither the kubelet nor the API server has shown a change.
+/// The interval between lists at rest, in case that neither the kubelet nor the API server has shown a
+/// change.
 const REST_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The time of the next list.
@@ -42,7 +44,8 @@ impl ListSchedule {
         }
     }
 
-    /// Schedules a list after a change. Resets the interval, because the kubelet may process the change later.
+    /// Schedules a list after a change. Resets the interval, because the kubelet may process the change
+    /// later.
     pub(super) fn list_soon(&mut self, now: Instant) {
         self.record_change(now);
         self.interval = self.min_interval;
@@ -50,13 +53,14 @@ impl ListSchedule {
         self.next = self.next.min(earliest);
     }
 
-    /// Records a change that needs no early list. The next ones find what the kubelet's watch has dropped, or has sent
-    /// in the wrong order.
+    /// Records a change that needs no early list. The next ones find what the kubelet's watch has dropped, or
+    /// has sent in the wrong order.
     pub(super) fn record_change(&mut self, now: Instant) {
         self.last_change = now;
     }
 
-    /// Leaves out the list that is due if the last one was long after the last change. Returns whether it did.
+    /// Leaves out the list that is due if the last one was long after the last change. Returns whether it
+    /// did.
     pub(super) fn skip_at_rest(&mut self, now: Instant) -> bool {
         let is_at_rest =
             self.listed >= self.last_change + self.max_interval && now < self.listed + REST_INTERVAL;

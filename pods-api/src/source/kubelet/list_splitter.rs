@@ -15,7 +15,8 @@ const PODS_FIELD: u32 = 1;
 #[derive(Debug)]
 pub(super) struct ListSplitter {
     buffer: BytesMut,
-    /// The length of the rest of the message, from the start of `buffer`. `None` until its prefix has arrived.
+    /// The length of the rest of the message, from the start of `buffer`. `None` until its prefix has
+    /// arrived.
     rest: Option<usize>,
     budget: ListBudget,
 }

@@ -2,14 +2,17 @@
 //!
 //! The status that the kubelet reports appears here first, with probe results and waiting reasons.
 //!
-//! The kubelet's watch does not show which pods exist: it sends `DELETED` for finished pods that it still lists, and
-//! nothing when those leave the list. So the source calls `GetPod` after such an event. It calls `ListPods` after a start
-//! or a hint, and then at intervals of up to 30 s. These lists stop while the API server confirms that nothing changes.
+//! The kubelet's watch does not show which pods exist: it sends `DELETED` for finished pods that it still
+//! lists, and nothing when those leave the list. So the source calls `GetPod` after such an event. It calls
+//! `ListPods` after a start or a hint, and then at intervals of up to 30 s. These lists stop while the API
+//! server confirms that nothing changes.
 //!
-//! pods-api serves the documented path itself while no kubelet does, so the source checks that the server at the socket
-//! is a kubelet. It detects a kubelet that starts later. While the kubelet is stopped, the source removes no pods.
+//! pods-api serves the documented path itself while no kubelet does, so the source checks that the server at
+//! the socket is a kubelet. It detects a kubelet that starts later. While the kubelet is stopped, the source
+//! removes no pods.
 //!
-//! The source runs on the thread `upstream`. Other threads receive its updates, read its status and send it hints.
+//! The source runs on the thread `upstream`. Other threads receive its updates, read its status and send it
+//! hints.
 
 mod config;
 mod connect;

@@ -28,7 +28,8 @@ pub(super) struct ListedPods {
     invalid: Vec<(Bytes, DecodeError)>,
 }
 
-/// Reads a pod. Logs an error and returns `None` if the pod is invalid, so that it does not affect the others.
+/// Reads a pod. Logs an error and returns `None` if the pod is invalid, so that it does not affect the
+/// others.
 pub(super) fn read_or_skip(pod: &Bytes, config: &UpstreamConfig) -> Option<KubeletPod> {
     report(pod, KubeletPod::read(pod, &config.served.load()), config)
 }
@@ -54,8 +55,8 @@ impl KubeletPod {
         })
     }
 
-    /// Returns the pod for the store. `static_seen` replaces the `config.seen` of a static pod, which a restarted
-    /// kubelet sets again.
+    /// Returns the pod for the store. `static_seen` replaces the `config.seen` of a static pod, which a
+    /// restarted kubelet sets again.
     pub(super) fn to_source_pod(&self, static_seen: Option<&str>) -> SourcePod {
         let has_this_time = static_seen == self.static_seen.as_deref();
         let pod = if has_this_time { self.pod.clone() } else { served_form(&self.pod, static_seen) };

@@ -32,9 +32,9 @@ impl SentKubeletPods {
 
     /// Whether an event with this pod shows that the pod exists. If not, only a get or a list can show it.
     ///
-    /// When a pod has left the kubelet's list, the kubelet still sends events for it until its containers have stopped.
-    /// These events have the type MODIFIED. If the pod has no deletion timestamp, such as a static pod or one that was
-    /// deleted by force, they can have the type ADDED.
+    /// When a pod has left the kubelet's list, the kubelet still sends events for it until its containers
+    /// have stopped. These events have the type MODIFIED. If the pod has no deletion timestamp, such as a
+    /// static pod or one that was deleted by force, they can have the type ADDED.
     pub(super) fn is_proven(&self, pod: &KubeletPod, is_added: bool) -> bool {
         if self.pods.contains_key(&pod.uid) {
             return true;
@@ -82,8 +82,8 @@ impl SentKubeletPods {
         self.unlisted.drain(..excess);
     }
 
-    /// Records a pod and returns it for the store. A static pod keeps the time when the kubelet first saw it, because
-    /// a restarted kubelet sets a new one.
+    /// Records a pod and returns it for the store. A static pod keeps the time when the kubelet first saw it,
+    /// because a restarted kubelet sets a new one.
     fn record(&mut self, pod: &KubeletPod) -> SourcePod {
         let static_seen = self.pods.entry(pod.uid.clone()).or_insert_with(|| pod.static_seen.clone());
         pod.to_source_pod(static_seen.as_deref())

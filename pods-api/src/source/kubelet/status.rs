@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use crate::util::durations::{describe_next_attempt, format_age};
 
-/// A socket that fails for this long is a kubelet's. The server replaces that of a killed pods-api at once, and that of
-/// a stopped kubelet after a minute.
+/// A socket that fails for this long is a kubelet's. The server replaces that of a killed pods-api at once,
+/// and that of a stopped kubelet after a minute.
 const KUBELET_FAILURE: Duration = Duration::from_secs(30);
 
 /// The state of the source at one moment.

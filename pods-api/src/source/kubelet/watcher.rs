@@ -1,5 +1,5 @@
-//! The loop of the `upstream` thread: connects, reads all pods, then handles the events of the watch and confirms
-//! them with gets and lists.
+//! The loop of the `upstream` thread: connects, reads all pods, then handles the events of the watch and
+//! confirms them with gets and lists.
 
 use std::collections::HashSet;
 use std::convert::Infallible;

@@ -1,8 +1,9 @@
 //! Finds files that define the same pod, and decides which of them is used.
 //!
-//! Two files define the same pod if their pods have the same name or the same UID. Of all files with the same pod name,
-//! the one whose file name sorts last wins. Of all files with the same pod UID, too. A file is used if it wins in both
-//! groups. A new file may be a temporary copy, so it waits before it can replace another file.
+//! Two files define the same pod if their pods have the same name or the same UID. Of all files with the same
+//! pod name, the one whose file name sorts last wins. Of all files with the same pod UID, too. A file is used
+//! if it wins in both groups. A new file may be a temporary copy, so it waits before it can replace another
+//! file.
 //!
 //! The files of each group are kept sorted, so the cost of an edit does not depend on the number of files.
 

@@ -26,7 +26,8 @@ pub(crate) struct ManifestConfig {
     pub extensions: Vec<String>,
     /// The time between full scans.
     pub rescan: Duration,
-    /// How long a pod stays after its manifest in a directory became invalid. The next full scan then removes it.
+    /// How long a pod stays after its manifest in a directory became invalid. The next full scan then removes
+    /// it.
     pub retention: Duration,
 }
 

@@ -1,8 +1,9 @@
 //! Delays the reading of a changed file until the edit is complete.
 //!
-//! If the server read a file after each event, it would see the intermediate states of an edit: an empty file, a
-//! truncated one, or none between two renames. A truncated YAML text is often a valid pod with a shorter image name. A
-//! static pod gets another UID with each change, so clients would see it deleted and added again.
+//! If the server read a file after each event, it would see the intermediate states of an edit: an empty
+//! file, a truncated one, or none between two renames. A truncated YAML text is often a valid pod with a
+//! shorter image name. A static pod gets another UID with each change, so clients would see it deleted and
+//! added again.
 //!
 //! The caller passes the time.
 
@@ -59,7 +60,8 @@ pub(super) struct PendingFile {
 }
 
 impl Debouncer {
-    /// Processes an event. Returns `false` if there are too many pending names: then the caller scans the directory.
+    /// Processes an event. Returns `false` if there are too many pending names: then the caller scans the
+    /// directory.
     pub(super) fn on_change(&mut self, name: &OsStr, change: FileChange, now: Instant) -> bool {
         let wait = match change {
             FileChange::Writing => OPEN_WRITER,
@@ -122,8 +124,8 @@ impl Debouncer {
         self.pending.values().map(|pending| pending.due).min()
     }
 
-    /// Whether a scan should not read the file, because it is changing. If it has been changing for longer than
-    /// `limit`, the scan should read it.
+    /// Whether a scan should not read the file, because it is changing. If it has been changing for longer
+    /// than `limit`, the scan should read it.
     pub(super) fn is_pending(&self, name: &OsStr, limit: Duration, now: Instant) -> bool {
         self.pending.get(name).is_some_and(|pending| now.duration_since(pending.since) < limit)
     }

@@ -119,7 +119,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<TreeNode, TextError> {
     })
 }
 
-/// Returns the line at which a second YAML document begins. Like the kubelet, [`parse`] reads only the first one.
+/// Returns the line at which a second YAML document begins. Like the kubelet, [`parse`] reads only the first
+/// one.
 fn second_document(bytes: &[u8]) -> Option<u32> {
     let mut has_first_document = false;
     // The line of the last `---` after the first document.
@@ -127,7 +128,8 @@ fn second_document(bytes: &[u8]) -> Option<u32> {
     let without_byte_order_mark = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
     for (line, number) in without_byte_order_mark.split(|byte| *byte == b'\n').zip(1..) {
         let line = line.trim_ascii_end();
-        // YAML allows `---` at the start of a line only between documents, also within texts of several lines.
+        // YAML allows `---` at the start of a line only between documents, also within texts of several
+        // lines.
         if line == b"---" || line.starts_with(b"--- ") {
             if has_first_document {
                 separator = Some(number);

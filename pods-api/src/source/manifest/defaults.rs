@@ -1,8 +1,8 @@
 //! Sets the API's default values in a manifest, like the kubelet.
 //!
-//! The Go types of Kubernetes cannot distinguish a missing value from an empty string or 0, unless the field is a
-//! pointer. So a field that is not a pointer also gets its default if it is an empty string or 0. Values of the wrong
-//! type stay, and [`encode_pod`](crate::wire::encode_pod) reports them.
+//! The Go types of Kubernetes cannot distinguish a missing value from an empty string or 0, unless the field
+//! is a pointer. So a field that is not a pointer also gets its default if it is an empty string or 0. Values
+//! of the wrong type stay, and [`encode_pod`](crate::wire::encode_pod) reports them.
 
 use super::validate::text;
 use crate::wire::{ObjectMember, Quantity, TreeNode, Value};
@@ -21,7 +21,8 @@ enum FieldDefault {
 }
 use FieldDefault::{Bool, EmptyObject, Number, NumberIfZero, Text, TextIfZero};
 
-/// The path of a message, the name of a field in it, and the field's default. For the syntax of paths, see [`visit`].
+/// The path of a message, the name of a field in it, and the field's default. For the syntax of paths, see
+/// [`visit`].
 type DefaultRow = (&'static str, &'static str, FieldDefault);
 
 const SPEC: [DefaultRow; 6] = [
@@ -98,8 +99,8 @@ pub(super) fn set_defaults(pod: &mut TreeNode) {
     visit(spec, "resources", &mut round_up_requirements);
 }
 
-/// Calls `change` for each message at a path below `node`. The path consists of names of fields, separated by dots.
-/// `[]` after a name stands for all elements of the list. Missing fields are skipped.
+/// Calls `change` for each message at a path below `node`. The path consists of names of fields, separated by
+/// dots. `[]` after a name stands for all elements of the list. Missing fields are skipped.
 fn visit(node: &mut TreeNode, path: &str, change: &mut dyn FnMut(&mut TreeNode)) {
     if path.is_empty() {
         change(node);

@@ -16,8 +16,8 @@ use crate::util::file_version::FileVersion;
 /// The longest manifest that the kubelet accepts.
 pub(super) const MAX_MANIFEST_BYTES: u64 = 10 << 20;
 
-/// A file that is read this soon after a write can change again without a new timestamp: the kernel's clock for
-/// timestamps ticks every 1 to 10 ms.
+/// A file that is read this soon after a write can change again without a new timestamp: the kernel's clock
+/// for timestamps ticks every 1 to 10 ms.
 const TIMESTAMP_SLACK: Duration = Duration::from_millis(100);
 
 /// The type of the configured path.
@@ -45,8 +45,8 @@ fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
-/// Whether a file with this name can be a manifest. Ignores names that begin with a dot. Without `extensions`, accepts
-/// all others, like the kubelet.
+/// Whether a file with this name can be a manifest. Ignores names that begin with a dot. Without
+/// `extensions`, accepts all others, like the kubelet.
 pub(super) fn is_manifest_name(name: &OsStr, extensions: &[String]) -> bool {
     if name.as_bytes().starts_with(b".") {
         return false;
@@ -58,7 +58,8 @@ pub(super) fn is_manifest_name(name: &OsStr, extensions: &[String]) -> bool {
     extensions.iter().any(|known| *extension == *known.trim_start_matches('.'))
 }
 
-/// Returns the names of the files in a directory that can be manifests, sorted by their bytes as in the kubelet.
+/// Returns the names of the files in a directory that can be manifests, sorted by their bytes as in the
+/// kubelet.
 pub(super) fn candidates(directory: &Path, extensions: &[String]) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -190,7 +191,8 @@ mod tests {
             ReadResult::Content { version, .. } => version,
             other => panic!("{other:?}"),
         };
-        // The file can change again with the same timestamp. On a slow machine, a read can be too late for that.
+        // The file can change again with the same timestamp. On a slow machine, a read can be too late for
+        // that.
         eventually("a read just after a write has no version", || {
             fs::write(&path, "one").unwrap();
             version_of(read(&path, None)).is_none()

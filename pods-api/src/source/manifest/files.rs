@@ -1,7 +1,7 @@
 //! The manifest files and their pods. Used on the `manifest` thread.
 //!
-//! Only files whose content has changed are decoded, and only changes are published. The caller passes the time, so that
-//! tests need not wait.
+//! Only files whose content has changed are decoded, and only changes are published. The caller passes the
+//! time, so that tests need not wait.
 
 mod publish;
 
@@ -23,8 +23,8 @@ use super::status::{MAX_DESCRIBED, ManifestReport};
 use crate::pod::{PodUid, SourcePod};
 use crate::util::file_version::FileVersion;
 
-/// How long a new file waits before it can replace another file that defines the same pod. Many editors create a backup
-/// copy while they write, and remove it afterwards.
+/// How long a new file waits before it can replace another file that defines the same pod. Many editors
+/// create a backup copy while they write, and remove it afterwards.
 const DUPLICATE_WAIT: Duration = Duration::from_millis(200);
 
 /// The pod of a manifest.
@@ -62,8 +62,8 @@ pub(super) struct Files {
     config: Arc<ManifestConfig>,
     /// The type of the configured path.
     ///
-    /// If a manifest in a directory becomes invalid, its pod stays for [`ManifestConfig::retention`]. If the path is a
-    /// single file, the pod stays until the file is removed.
+    /// If a manifest in a directory becomes invalid, its pod stays for [`ManifestConfig::retention`]. If the
+    /// path is a single file, the pod stays until the file is removed.
     path_kind: PathKind,
     /// The files by name, sorted like the paths in the kubelet.
     files: BTreeMap<OsString, File>,
@@ -73,7 +73,8 @@ pub(super) struct Files {
     waiting: HashMap<OsString, Instant>,
     /// The invalid files.
     failures: BTreeMap<OsString, FileFailure>,
-    /// What the kubelet ignores or may refuse in valid files, each with the path and the line. Has no empty lists.
+    /// What the kubelet ignores or may refuse in valid files, each with the path and the line. Has no empty
+    /// lists.
     notices: BTreeMap<OsString, Vec<String>>,
     /// When the published pods were first seen. A changed pod with the same UID keeps its time.
     seen: HashMap<PodUid, Arc<str>>,
@@ -147,8 +148,9 @@ impl Files {
         file.pod = pod;
     }
 
-    /// Reads the files that have changed. `names` are all files that exist. Ignores a file while it is changing: then
-    /// `is_changing` returns `true`. Returns the known files that are missing, whose pods stay.
+    /// Reads the files that have changed. `names` are all files that exist. Ignores a file while it is
+    /// changing: then `is_changing` returns `true`. Returns the known files that are missing, whose pods
+    /// stay.
     pub(super) fn rescan(
         &mut self,
         names: &[OsString],
@@ -204,8 +206,8 @@ impl Files {
         }
     }
 
-    /// Reads a file and updates its pod, unless the version of the file has not changed. Returns `false` if the file is
-    /// missing.
+    /// Reads a file and updates its pod, unless the version of the file has not changed. Returns `false` if
+    /// the file is missing.
     fn read(&mut self, name: &OsStr, now: Instant) -> bool {
         let path = self.path_of(name);
         let known_version = self.files.get(name).and_then(|file| file.version);
@@ -289,8 +291,8 @@ impl Files {
         self.set_pod(name, Some(Arc::new(loaded)), waits_until);
     }
 
-    /// Records that a file is invalid. The last valid pod of the file stays. Logs each reason only once. `reason` contains
-    /// the path.
+    /// Records that a file is invalid. The last valid pod of the file stays. Logs each reason only once.
+    /// `reason` contains the path.
     fn fail(&mut self, name: &OsStr, reason: String, now: Instant) {
         let known = self.failures.get(name);
         let since = known.map_or(now, |failure| failure.since);
@@ -368,8 +370,8 @@ impl Files {
     }
 }
 
-/// Returns the current time for the annotation `config.seen`, in RFC 3339 with nanoseconds. The kubelet uses the local
-/// time zone. This uses UTC, because the node may have no time zone database.
+/// Returns the current time for the annotation `config.seen`, in RFC 3339 with nanoseconds. The kubelet uses
+/// the local time zone. This uses UTC, because the node may have no time zone database.
 fn now_text() -> Arc<str> {
     jiff::Timestamp::now().to_string().into()
 }

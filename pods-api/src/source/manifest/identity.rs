@@ -1,5 +1,5 @@
-//! Converts a manifest to a pod of this node, like the kubelet: sets the UID, name, namespace, node, annotations,
-//! toleration and phase.
+//! Converts a manifest to a pod of this node, like the kubelet: sets the UID, name, namespace, node,
+//! annotations, toleration and phase.
 
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
@@ -22,12 +22,12 @@ pub struct Origin<'a> {
 
 /// Returns the UID of a static pod, and whether it is provisional.
 ///
-/// If the manifest has a UID, that is final. If not, the kubelet generates one: a hash of the memory layout of its Go type
-/// for pods, which no other program can compute. So this returns a provisional UID. The store replaces it when the
-/// container runtime, the kubelet or the API server shows the kubelet's UID.
+/// If the manifest has a UID, that is final. If not, the kubelet generates one: a hash of the memory layout
+/// of its Go type for pods, which no other program can compute. So this returns a provisional UID. The store
+/// replaces it when the container runtime, the kubelet or the API server shows the kubelet's UID.
 ///
-/// The provisional UID is a hash of the node name, the path and `content`, the encoded pod with its defaults. It does
-/// not change after a restart, or when only a comment changes.
+/// The provisional UID is a hash of the node name, the path and `content`, the encoded pod with its defaults.
+/// It does not change after a restart, or when only a comment changes.
 pub(super) fn pod_uid(pod: &TreeNode, origin: Origin<'_>, content: &[u8]) -> (PodUid, bool) {
     let uid = pod.get("metadata").map(|metadata| text(metadata, "uid")).unwrap_or_default();
     if !uid.is_empty() {
@@ -80,8 +80,8 @@ fn object<'a>(message: &'a mut TreeNode, field: &str) -> &'a mut TreeNode {
     message.get_mut(field).expect("the encoder has checked that `message` is an object")
 }
 
-/// Adds a toleration for all `NoExecute` taints, because taints do not evict static pods. It replaces a toleration that
-/// is limited in time.
+/// Adds a toleration for all `NoExecute` taints, because taints do not evict static pods. It replaces a
+/// toleration that is limited in time.
 fn tolerate_no_execute(spec: &mut TreeNode) {
     let mut toleration = TreeNode::new(Value::Object(Vec::new()));
     toleration.set("operator", TreeNode::string("Exists"));

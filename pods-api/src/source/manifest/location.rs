@@ -10,8 +10,8 @@ use crate::wire::Value;
 /// The directory of most distributions.
 const DEFAULT: &str = "/etc/kubernetes/manifests";
 
-/// The configuration files of the kubelet in kubeadm, Talos, Bottlerocket and k0s. k0s and Talos also send static pods
-/// to the kubelet over HTTP; these are in no directory.
+/// The configuration files of the kubelet in kubeadm, Talos, Bottlerocket and k0s. k0s and Talos also send
+/// static pods to the kubelet over HTTP; these are in no directory.
 const KUBELET_CONFIGURATIONS: [&str; 4] = [
     "/var/lib/kubelet/config.yaml",
     "/etc/kubernetes/kubelet.yaml",
@@ -19,7 +19,8 @@ const KUBELET_CONFIGURATIONS: [&str; 4] = [
     "/run/k0s/kubelet/config.yaml",
 ];
 
-/// The data directories of k3s and RKE2, whose kubelet has no configuration file of its own in older versions.
+/// The data directories of k3s and RKE2, whose kubelet has no configuration file of its own in older
+/// versions.
 const RANCHER_AGENTS: [&str; 2] = ["/var/lib/rancher/k3s/agent", "/var/lib/rancher/rke2/agent"];
 
 /// Where the manifests are, and how certain that is.
@@ -27,8 +28,8 @@ const RANCHER_AGENTS: [&str; 2] = ["/var/lib/rancher/k3s/agent", "/var/lib/ranch
 pub(crate) struct ManifestLocation {
     /// A directory of manifests, or one manifest.
     pub(crate) path: PathBuf,
-    /// Whether the kubelet's configuration names no path. The kubelet then has no static pods, unless a flag or
-    /// a drop-in file names one.
+    /// Whether the kubelet's configuration names no path. The kubelet then has no static pods, unless a flag
+    /// or a drop-in file names one.
     pub(crate) is_guessed: bool,
     /// Why a configuration that exists was refused.
     pub(crate) problem: Option<String>,

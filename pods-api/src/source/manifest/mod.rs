@@ -2,8 +2,8 @@
 //!
 //! The source handles manifests like the kubelet. It publishes all pods once, and then only changes.
 //!
-//! The source runs on the thread `manifest`, which waits in poll(2) for inotify events and for the stop signal. Other
-//! threads receive its updates and read its status.
+//! The source runs on the thread `manifest`, which waits in poll(2) for inotify events and for the stop
+//! signal. Other threads receive its updates and read its status.
 
 mod claims;
 mod config;
@@ -48,7 +48,8 @@ pub struct ManifestSource {
 }
 
 impl ManifestSource {
-    /// Starts the source with the default configuration. The servers with which the bench compares read their pods so.
+    /// Starts the source with the default configuration. The servers with which the bench compares read their
+    /// pods so.
     ///
     /// # Errors
     /// The thread or its file descriptors cannot be created.
@@ -60,17 +61,18 @@ impl ManifestSource {
         Self::spawn(ManifestConfig::new(path, node_name), sink)
     }
 
-    /// Starts the thread. The thread calls `sink` with the first full set, which can be empty, and then with each
-    /// change.
+    /// Starts the thread. The thread calls `sink` with the first full set, which can be empty, and then with
+    /// each change.
     ///
     /// # Errors
-    /// The thread or its file descriptors cannot be created. A path that is missing or cannot be read is not an error:
-    /// the source retries, and reports it in the status.
+    /// The thread or its file descriptors cannot be created. A path that is missing or cannot be read is not
+    /// an error: the source retries, and reports it in the status.
     pub(crate) fn spawn(
         config: ManifestConfig,
         sink: impl FnMut(Update) + Send + 'static,
     ) -> io::Result<Self> {
-        // The path is part of the UIDs, so it must be absolute, and a slash at its end must make no difference.
+        // The path is part of the UIDs, so it must be absolute, and a slash at its end must make no
+        // difference.
         let path = std::path::absolute(&config.path)?.components().collect();
         let config = ManifestConfig { path, ..config };
 

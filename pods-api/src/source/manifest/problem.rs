@@ -1,7 +1,7 @@
 //! Problems in manifests.
 //!
-//! A reason never contains a value from the manifest: the value can be a secret, for example in `env`, and reasons
-//! appear in the log and in `/readyz?verbose`. The line and the field are enough to find it.
+//! A reason never contains a value from the manifest: the value can be a secret, for example in `env`, and
+//! reasons appear in the log and in `/readyz?verbose`. The line and the field are enough to find it.
 
 use std::fmt;
 use std::path::Path;
@@ -66,7 +66,8 @@ impl Problems {
         &self.kept
     }
 
-    /// Returns a message with `PATH:LINE: FIELD: REASON` for each problem, or `PATH: REASON` without a line and a field.
+    /// Returns a message with `PATH:LINE: FIELD: REASON` for each problem, or `PATH: REASON` without a line
+    /// and a field.
     pub fn describe(&self, path: &Path) -> String {
         let describe = |problem: &Problem| {
             let separator = if problem.line == 0 { ": " } else { ":" };

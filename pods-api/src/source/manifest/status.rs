@@ -7,7 +7,8 @@ use super::files::PublishedPods;
 use crate::pod::{Snapshot, SourcePod};
 use crate::util::durations::{describe_next_attempt, format_age};
 
-/// A report describes at most this number of invalid files, and as many ignored ones. It only counts further ones.
+/// A report describes at most this number of invalid files, and as many ignored ones. It only counts further
+/// ones.
 pub(super) const MAX_DESCRIBED: usize = 32;
 
 /// The state of the source at one moment.
@@ -33,8 +34,8 @@ pub(crate) struct ManifestReport {
     pub failing: usize,
     /// The number of files that are ignored because another file defines the same pod.
     pub duplicates: usize,
-    /// One line for each failing or ignored file, and for what the kubelet ignores or may refuse in valid ones. Omits
-    /// some if there are many.
+    /// One line for each failing or ignored file, and for what the kubelet ignores or may refuse in valid
+    /// ones. Omits some if there are many.
     pub problems: Vec<String>,
     /// How often a manifest could not be read or decoded. Counts a manifest again only if the reason changes.
     pub failures_total: u64,
@@ -53,8 +54,8 @@ impl ManifestReport {
         self.is_path_guessed && !self.pods.values().any(|loaded| is_served(&loaded.pod))
     }
 
-    /// Names the pods that have a valid manifest and that the kubelet has not started, so that the snapshot does not have
-    /// them.
+    /// Names the pods that have a valid manifest and that the kubelet has not started, so that the snapshot
+    /// does not have them.
     pub(crate) fn refused_pods(&self, served: &Snapshot) -> Vec<String> {
         if self.is_path_unused(served) {
             return Vec::new();

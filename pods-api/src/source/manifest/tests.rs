@@ -15,7 +15,8 @@ use super::*;
 use crate::pod::SourcePod;
 use crate::source::testing::StoredPods;
 
-/// The time limit for conditions that a test waits for. Long enough for a busy machine to read 2,000 manifests.
+/// The time limit for conditions that a test waits for. Long enough for a busy machine to read 2,000
+/// manifests.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A source with a temporary directory.
@@ -96,7 +97,8 @@ impl Fixture {
         });
     }
 
-    /// Checks that the pod `a` was never missing after it was published, and that `images` accepts each of its images.
+    /// Checks that the pod `a` was never missing after it was published, and that `images` accepts each of
+    /// its images.
     #[track_caller]
     fn assert_never_missing(&self, images: impl Fn(&str) -> bool) {
         let history = self.history();

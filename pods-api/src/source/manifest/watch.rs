@@ -1,7 +1,7 @@
 //! Watches the manifests with inotify.
 //!
-//! A watch on the directory reports changes of the files. A watch on the parent of the path reports when the path
-//! itself is created, removed or replaced, for example if it is a symlink.
+//! A watch on the directory reports changes of the files. A watch on the parent of the path reports when the
+//! path itself is created, removed or replaced, for example if it is a symlink.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -20,8 +20,8 @@ use super::directory::{PathKind, kind_of};
 /// The buffer holds at least 15 events with the longest names.
 const BUFFER_BYTES: usize = 4_096;
 
-/// In a volume of Kubernetes, each file is a link through this symlink. The kubelet replaces it to update all files at
-/// once.
+/// In a volume of Kubernetes, each file is a link through this symlink. The kubelet replaces it to update all
+/// files at once.
 const VERSION_LINK: &str = "..data";
 
 /// A change below the path.
@@ -39,8 +39,8 @@ pub(super) enum ManifestEvent {
 
 /// The inotify watches on the path.
 pub(super) struct PathWatch {
-    /// The inotify instance, or why there are no events. A node with many containers can run out of instances and
-    /// watches. The instance is readable while there are events for [`PathWatch::read`].
+    /// The inotify instance, or why there are no events. A node with many containers can run out of instances
+    /// and watches. The instance is readable while there are events for [`PathWatch::read`].
     pub(super) inotify: Result<OwnedFd, Errno>,
     path: PathBuf,
     /// The type of the path when it was opened.
@@ -60,8 +60,8 @@ pub(super) fn inotify() -> Result<OwnedFd, Errno> {
 type DirectoryId = (u64, u64);
 
 impl PathWatch {
-    /// Watches an absolute path, which can be missing. If `inotify` is an error or the directory cannot be watched,
-    /// this succeeds, but there are no events, and the caller must scan the path.
+    /// Watches an absolute path, which can be missing. If `inotify` is an error or the directory cannot be
+    /// watched, this succeeds, but there are no events, and the caller must scan the path.
     pub(super) fn open(path: &Path, inotify: Result<OwnedFd, Errno>) -> io::Result<Self> {
         let mut watch =
             Self { inotify, path: path.to_owned(), kind: PathKind::Missing, directory: None, parent: None };
@@ -77,8 +77,8 @@ impl PathWatch {
         if watch.kind == PathKind::Directory
             && let Ok(inotify) = &watch.inotify
         {
-            // Determine the identity after adding the watch. If the directory is replaced in between, the event of the
-            // parent or the next scan opens the path again.
+            // Determine the identity after adding the watch. If the directory is replaced in between, the
+            // event of the parent or the next scan opens the path again.
             match watch_directory(inotify, path) {
                 Ok(id) => watch.directory = Some((id, id_of(path)?)),
                 Err(error) => watch.inotify = Err(error),
@@ -87,7 +87,8 @@ impl PathWatch {
         Ok(watch)
     }
 
-    /// Whether the path is a directory or a file, and still the same one as when it was opened. `false` without events.
+    /// Whether the path is a directory or a file, and still the same one as when it was opened. `false`
+    /// without events.
     pub(super) fn is_current(&self) -> bool {
         let is_watched = self.inotify.is_ok() && matches!(self.kind, PathKind::Directory | PathKind::File);
         if !is_watched {
@@ -195,8 +196,8 @@ fn id_of(path: &Path) -> io::Result<DirectoryId> {
     Ok((metadata.dev(), metadata.ino()))
 }
 
-/// Converts the flags of an event. A new file is complete only if it is a link. Otherwise a program is still writing
-/// it.
+/// Converts the flags of an event. A new file is complete only if it is a link. Otherwise a program is still
+/// writing it.
 fn change_of(flags: ReadFlags, path: &Path) -> Option<FileChange> {
     if flags.contains(ReadFlags::CREATE) {
         let metadata = std::fs::symlink_metadata(path);

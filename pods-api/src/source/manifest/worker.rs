@@ -16,8 +16,8 @@ use super::status::ManifestReport;
 use super::watch::{ManifestEvent, PathWatch};
 use crate::pod::{ArcCell, Update};
 
-/// How often the thread checks a path that is missing or cannot be read. Usually an event of the parent directory is
-/// faster.
+/// How often the thread checks a path that is missing or cannot be read. Usually an event of the parent
+/// directory is faster.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// If the path is missing for less than this time, it was probably replaced, and the pods stay.
 const PATH_ABSENCE: Duration = Duration::from_millis(100);
@@ -33,7 +33,8 @@ pub(super) struct ManifestWorker<S> {
     files: Files,
     debouncer: Debouncer,
     watch: Option<PathWatch>,
-    /// When to scan all files. If the path was replaced or could not be read, the thread opens it again first.
+    /// When to scan all files. If the path was replaced or could not be read, the thread opens it again
+    /// first.
     next_scan: Instant,
     /// When the path was first found missing. `None` if it exists.
     missing_since: Option<Instant>,
@@ -90,8 +91,8 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
         }
     }
 
-    /// Waits for an event or a deadline. Returns `true` if the thread must end, because `stop` is readable or poll(2)
-    /// fails.
+    /// Waits for an event or a deadline. Returns `true` if the thread must end, because `stop` is readable or
+    /// poll(2) fails.
     fn wait(&self, stop: &OwnedFd) -> bool {
         let deadlines = [Some(self.next_scan), self.debouncer.next_due(), self.files.next_wait_end()];
         let timeout = deadlines.into_iter().flatten().min().map(|deadline| {
@@ -202,8 +203,9 @@ impl<S: FnMut(Update)> ManifestWorker<S> {
 
     /// Reads the files that are due, and forgets those that were removed.
     ///
-    /// The files are read one after the other. If a file is renamed in between, it can be missing under both names,
-    /// although it was never removed. So a missing file keeps its pod until there is no other file to read.
+    /// The files are read one after the other. If a file is renamed in between, it can be missing under both
+    /// names, although it was never removed. So a missing file keeps its pod until there is no other file to
+    /// read.
     fn refresh(&mut self, due: Vec<(OsString, PendingFile)>, now: Instant) {
         let mut gone = Vec::new();
         for (name, file) in due {

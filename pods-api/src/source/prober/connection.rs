@@ -1,5 +1,5 @@
-//! One connection to a pod, with one request, and what its errors mean. It spawns no task, so dropping its future
-//! closes it.
+//! One connection to a pod, with one request, and what its errors mean. It spawns no task, so dropping its
+//! future closes it.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -69,7 +69,8 @@ pub(super) enum ExchangeError {
 }
 
 impl ExchangeError {
-    /// What the error says about the container. It says nothing if the kubelet's probe may pass in the same situation.
+    /// What the error says about the container. It says nothing if the kubelet's probe may pass in the same
+    /// situation.
     pub(super) fn outcome(&self) -> ProbeOutcome {
         match self {
             Self::Connect(error) => outcome_of_connect(error),
@@ -109,7 +110,8 @@ fn kubelet_retries(error: &h2::Error) -> bool {
     error.is_remote() && error.reason() == Some(retried)
 }
 
-/// Whether h2 has rejected a message that Go may accept, for example for a header `Connection`, or for its size.
+/// Whether h2 has rejected a message that Go may accept, for example for a header `Connection`, or for its
+/// size.
 fn is_our_strictness(error: &h2::Error) -> bool {
     let is_rejected_by_h2 = !error.is_io() && !error.is_remote();
     if !is_rejected_by_h2 {

@@ -1,7 +1,8 @@
 //! One exchange in HTTP/1.1, with the rules of the kubelet's client, Go's `net/http`.
 //!
-//! hyper has other rules. It rejects a response that arrives before the request is written, and several unusual ones that
-//! the kubelet accepts. It also accepts some that the kubelet rejects. The caller limits the bytes of the stream.
+//! hyper has other rules. It rejects a response that arrives before the request is written, and several
+//! unusual ones that the kubelet accepts. It also accepts some that the kubelet rejects. The caller limits
+//! the bytes of the stream.
 
 use std::io::{self, ErrorKind};
 

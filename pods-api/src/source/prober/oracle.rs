@@ -1,7 +1,7 @@
 //! Compares the verdicts of this prober with those of the kubelet's own.
 //!
-//! A Go program starts a server for each behaviour, runs the kubelet's prober against it, and prints the verdicts. Its
-//! servers keep running, and this test probes them, too.
+//! A Go program starts a server for each behaviour, runs the kubelet's prober against it, and prints the
+//! verdicts. Its servers keep running, and this test probes them, too.
 
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader};
@@ -69,7 +69,8 @@ impl Case {
         ContainerProbe { action, ..probe((Ipv4Addr::LOCALHOST, port).into(), &[]) }
     }
 
-    /// Returns the outcome of one run, and the verdict that follows from it. `None` is what `doctor` counts as frozen.
+    /// Returns the outcome of one run, and the verdict that follows from it. `None` is what `doctor` counts
+    /// as frozen.
     async fn run(&self) -> (ProbeOutcome, Option<bool>) {
         let probe = self.probe(self.port);
         let mut tally = ProbeTally::new(ProbeTarget { pod: "p".into(), probe: probe.clone() });

@@ -13,7 +13,8 @@ use super::url::{ProbeUrl, Redirect};
 use crate::pod::outage::ProbeOutcome::{self, Discarded, Failure, Inconclusive, Success};
 use crate::pod::status::{ContainerProbe, ProbeAction};
 
-/// Meshes and log filters recognize a probe by the beginning. The version is that of the kubelet whose rules these are.
+/// Meshes and log filters recognize a probe by the beginning. The version is that of the kubelet whose rules
+/// these are.
 const AGENT: &str = "kube-probe/1.37 (pods-api)";
 /// The kubelet fails a probe that has been redirected this many times.
 const MAX_REDIRECTS: usize = 10;
@@ -110,7 +111,8 @@ async fn get(
     Ok(Failure)
 }
 
-/// Adds the kubelet's headers to those of the spec, where an empty value removes them. `None` if one is invalid.
+/// Adds the kubelet's headers to those of the spec, where an empty value removes them. `None` if one is
+/// invalid.
 fn with_defaults(of_spec: &[HttpHeader]) -> Option<HeaderMap> {
     let mut headers = HeaderMap::<HeaderValue>::new();
     for header in of_spec {

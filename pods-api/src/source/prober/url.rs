@@ -14,7 +14,8 @@ const INVALID_IN_PATH: &str = " \"<>\\^`{|}";
 const INVALID_IN_HOST: &str = " \t\\^`{|}";
 /// What Go does not escape in any other path, beside letters and digits.
 const KEPT_IN_PATH: &[u8] = b"-_.~$&+,/:;=@";
-/// Go sends a query as it is, but a `Uri` cannot have these. It cannot have a space either, and that probe is discarded.
+/// Go sends a query as it is, but a `Uri` cannot have these. It cannot have a space either, and that probe is
+/// discarded.
 const IN_QUERY: &AsciiSet = &CONTROLS.add(b'"').add(b'<').add(b'>');
 
 #[derive(Debug, Clone)]

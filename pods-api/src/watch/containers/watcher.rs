@@ -1,4 +1,5 @@
-//! Decides which event a watch of containers sends next. The worker of the client's connection owns the watch.
+//! Decides which event a watch of containers sends next. The worker of the client's connection owns the
+//! watch.
 //!
 //! A slow watch ends or coalesces by the rules of [`Watcher`](crate::watch::Watcher).
 
@@ -39,7 +40,8 @@ pub(crate) struct ContainerWatcher {
     fields: ContainerFields,
     position: LogPosition,
     queue: VecDeque<Arc<ContainerEvent>>,
-    /// The watch is slow if its queue is longer. It includes the start, or the burst that found the queue empty.
+    /// The watch is slow if its queue is longer. It includes the start, or the burst that found the queue
+    /// empty.
     slow_after: usize,
     /// With a selector, the running containers that the client has got.
     selected: HashSet<String>,
@@ -116,7 +118,8 @@ impl ContainerWatcher {
         })
     }
 
-    /// Reads new events from the log. The worker calls this after each publication, even if the client does not read.
+    /// Reads new events from the log. The worker calls this after each publication, even if the client does
+    /// not read.
     pub(crate) fn fill(&mut self) {
         let waiting_before = self.queue.len();
         if let LogPosition::BeforeStart = self.position {

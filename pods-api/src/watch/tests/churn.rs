@@ -5,9 +5,9 @@ use std::thread;
 
 use super::*;
 
-/// The writer changes, deletes and creates pods as fast as it can, while four threads open a thousand watches. Each
-/// watch must start with the state at its revision, receive exactly the later events, and end with the state of the
-/// list.
+/// The writer changes, deletes and creates pods as fast as it can, while four threads open a thousand
+/// watches. Each watch must start with the state at its revision, receive exactly the later events, and end
+/// with the state of the list.
 #[test]
 fn watches_that_open_during_changes_lose_and_repeat_no_event() {
     const THREADS: usize = 4;
@@ -30,7 +30,8 @@ fn watches_that_open_during_changes_lose_and_repeat_no_event() {
                         let options = options(1 << 20, false);
                         let mut client = Client::new(hub.subscribe(view, options).unwrap());
                         client.drain();
-                        // The client may not have received all events yet. Kept clients receive the rest below.
+                        // The client may not have received all events yet. Kept clients receive the rest
+                        // below.
                         let expected = expected_events(&published, client.since);
                         assert!(client.synced && expected.starts_with(&client.events));
                         if number.is_multiple_of(16) {

@@ -19,8 +19,8 @@ fn explore(model: impl Fn() + Send + Sync + 'static) {
     explore_preemptions(3, model);
 }
 
-/// Tests all interleavings in which at most `preemptions` threads are interrupted. The time grows by a factor of some
-/// hundred with each of them.
+/// Tests all interleavings in which at most `preemptions` threads are interrupted. The time grows by a factor
+/// of some hundred with each of them.
 fn explore_preemptions(preemptions: usize, model: impl Fn() + Send + Sync + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(preemptions);
@@ -128,7 +128,8 @@ fn drain(watcher: &mut Watcher) -> (Vec<EventType>, Next) {
     }
 }
 
-/// A watch that opens while the writer publishes receives each revision exactly once, in its snapshot or as an event.
+/// A watch that opens while the writer publishes receives each revision exactly once, in its snapshot or as
+/// an event.
 #[test]
 fn loom_subscription_neither_loses_nor_repeats_an_event() {
     explore(|| {
@@ -154,7 +155,8 @@ fn loom_subscription_neither_loses_nor_repeats_an_event() {
     });
 }
 
-/// Opens a watch after a revision, and receives the revisions of all its messages. `None` if the revision has expired.
+/// Opens a watch after a revision, and receives the revisions of all its messages. `None` if the revision has
+/// expired.
 fn resume(hub: &Hub, after: u64) -> Option<(Watcher, Vec<u64>)> {
     let view = View::whole(Contract::V1alpha1).with_revisions();
     let options = WatchOptions { after: Some(Revision(after)), ..WatchOptions::default() };
@@ -176,8 +178,8 @@ fn revisions(watcher: &mut Watcher) -> Vec<u64> {
     messages.map(|event| event.revision).collect()
 }
 
-/// A client that resumes while the writer publishes and evicts old changes receives each later revision exactly once,
-/// or an error.
+/// A client that resumes while the writer publishes and evicts old changes receives each later revision
+/// exactly once, or an error.
 #[test]
 fn loom_resumed_watch_receives_each_change_once_or_expires() {
     for changes in [1, 8] {

@@ -53,8 +53,8 @@ struct OpenWatch {
     ended: Option<EndReason>,
 }
 
-/// Returns the events after `since`, as a client receives them. `history` has each event, and whether the client sees
-/// the pod before and after it.
+/// Returns the events after `since`, as a client receives them. `history` has each event, and whether the
+/// client sees the pod before and after it.
 pub(super) fn selected(history: &[(Event, bool, bool)], since: u64) -> Vec<(ChangeKind, String, i64)> {
     history
         .iter()
@@ -79,8 +79,8 @@ pub(super) fn whole_history(history: &[Event]) -> Vec<(Event, bool, bool)> {
     history.iter().map(exists).collect()
 }
 
-/// Returns each event, and whether the selector `app=web` matches the pod before and after it. `web` says which
-/// generations have that label.
+/// Returns each event, and whether the selector `app=web` matches the pod before and after it. `web` says
+/// which generations have that label.
 pub(super) fn web_history(history: &[Event], web: &BTreeMap<i64, bool>) -> Vec<(Event, bool, bool)> {
     let mut current = BTreeMap::<String, bool>::new();
     history

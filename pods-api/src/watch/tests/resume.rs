@@ -133,7 +133,8 @@ proptest! {
         let limits = HistoryLimits { changes: kept_changes, bytes: usize::MAX };
         let mut node = Node::with_history(usize::MAX, limits, first_revision);
         let mut web = BTreeMap::new();
-        // The last two have a selector. The second and the fourth coalesce events, because their queues have one place.
+        // The last two have a selector. The second and the fourth coalesce events, because their queues have
+        // one place.
         let mut clients: Vec<_> = (0..4)
             .map(|index| {
                 let selector = if index < 2 { None } else { selecting("app=web") };

@@ -1,11 +1,11 @@
-//! Checks whether a message is in canonical form already, as those of Kubernetes are. Reads each byte once and writes
-//! nothing.
+//! Checks whether a message is in canonical form already, as those of Kubernetes are. Reads each byte once
+//! and writes nothing.
 
 use crate::wire::schema::{Cardinality, FieldSchema, FieldType, MessageSchema};
 use crate::wire::varint::{Field, FieldValue, Fields, varint_len};
 
-/// Whether the bytes are a valid message that [`super::put_message`] would write unchanged. `is_checked` returns
-/// whether the value of a singular field of this message is known to be canonical.
+/// Whether the bytes are a valid message that [`super::put_message`] would write unchanged. `is_checked`
+/// returns whether the value of a singular field of this message is known to be canonical.
 pub(super) fn is_canonical(
     schema: &'static MessageSchema,
     message: &[u8],

@@ -82,7 +82,8 @@ fn required_fields(message: &str, fields: &[FieldSchema]) -> Box<[RequiredField]
     required.collect()
 }
 
-/// Returns the field with the value of an entry if `field` is a map. Entries are the only nested types of a Pod.
+/// Returns the field with the value of an entry if `field` is a map. Entries are the only nested types of a
+/// Pod.
 fn map_value<'a>(
     message: &'a DescriptorProto,
     field: &FieldDescriptorProto,

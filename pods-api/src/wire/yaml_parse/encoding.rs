@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use super::super::tree::TextError;
 
-/// Decodes UTF-8, with or without a byte order mark, or UTF-16 with one. Rejects control characters, as go-yaml does.
+/// Decodes UTF-8, with or without a byte order mark, or UTF-16 with one. Rejects control characters, as
+/// go-yaml does.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     let text = match bytes {
         [0xFF, 0xFE, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)?),

@@ -66,8 +66,8 @@ pub(super) fn key_text(value: &Value) -> Result<Box<str>, &'static str> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Bool(value) => Ok(if *value { "true" } else { "false" }.into()),
-        // go-yaml converts other numbers to floats or to types that the conversion to JSON rejects. No field of a pod
-        // has such keys, so they are all rejected here.
+        // go-yaml converts other numbers to floats or to types that the conversion to JSON rejects. No field
+        // of a pod has such keys, so they are all rejected here.
         Value::Number(text) if text.parse::<i64>().is_ok() => Ok(text.clone()),
         Value::Number(_) => Err("a number that is not an int64 cannot be a key; put it in quotes"),
         Value::Null => Err("null cannot be a key"),
@@ -121,8 +121,8 @@ enum ParsedInteger {
     NotAnInteger,
 }
 
-/// Parses an integer like Go's `ParseInt(text, 0, 64)`, then `ParseUint`: the prefixes are 0x, 0o, 0b, and 0 for octal.
-/// Integers with a letter in the prefix and without a sign can have up to 128 bits.
+/// Parses an integer like Go's `ParseInt(text, 0, 64)`, then `ParseUint`: the prefixes are 0x, 0o, 0b, and 0
+/// for octal. Integers with a letter in the prefix and without a sign can have up to 128 bits.
 fn parse_integer(text: &str) -> ParsedInteger {
     let (is_negative, is_signed, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, true, &text[1..]),
@@ -149,7 +149,8 @@ fn parse_integer(text: &str) -> ParsedInteger {
         let sign = if is_negative && magnitude != 0 { "-" } else { "" };
         return ParsedInteger::Value(format!("{sign}{magnitude}"));
     }
-    // go-yaml tries to parse what is too large as a float. With a letter in the prefix that fails, so it is a string.
+    // go-yaml tries to parse what is too large as a float. With a letter in the prefix that fails, so it is a
+    // string.
     if has_letter { ParsedInteger::NotAnInteger } else { ParsedInteger::TooLarge }
 }
 
@@ -172,8 +173,8 @@ fn parse_float(text: &str) -> Option<f64> {
     text.parse().ok().filter(|value: &f64| value.is_finite())
 }
 
-/// Formats a float like Go's encoding/json: with as few digits as possible, and with an exponent below 1e-6 and from
-/// 1e21 on.
+/// Formats a float like Go's encoding/json: with as few digits as possible, and with an exponent below 1e-6
+/// and from 1e21 on.
 fn json_float(value: f64) -> String {
     let magnitude = value.abs();
     if magnitude == 0.0 || (1e-6..1e21).contains(&magnitude) {

@@ -138,8 +138,8 @@ fn caller_belongs_to_the_pod_of_its_cgroup() {
 
 #[test]
 fn server_in_its_own_cgroup_namespace_identifies_callers() {
-    // This is the case in a DaemonSet: the node's hierarchy is mounted, but the kernel shows paths relative to the
-    // cgroup of the server.
+    // This is the case in a DaemonSet: the node's hierarchy is mounted, but the kernel shows paths relative
+    // to the cgroup of the server.
     if !can_run(&[Need::Cgroups, Need::Namespaces]) {
         return;
     }

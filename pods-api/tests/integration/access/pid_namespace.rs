@@ -73,7 +73,8 @@ fn reused_process_id_never_leads_to_another_pod() {
 
 #[test]
 fn caller_in_another_pid_namespace_is_unknown() {
-    // The caller is outside of the server's PID namespace. Processes in the namespace have low process IDs, too.
+    // The caller is outside of the server's PID namespace. Processes in the namespace have low process IDs,
+    // too.
     if !can_run(&[Need::Namespaces]) {
         return;
     }
@@ -85,8 +86,8 @@ fn caller_in_another_pid_namespace_is_unknown() {
     let me = ask(UnixStream::connect(server.socket()).unwrap());
     assert_eq!((me.known, me.pid, me.uid), (false, 0, 0));
     assert_eq!((&*me.executable, &*me.pod_uid, &*me.rule), ("", "", "unknown,methods=get"));
-    // If `/proc` belongs to another PID namespace, its process IDs are those of other processes, so the server does not
-    // use it.
+    // If `/proc` belongs to another PID namespace, its process IDs are those of other processes, so the
+    // server does not use it.
     let server = Setup::new()
         .manifest("web.json", &manifest(POD, "shop", "s3cr3t", "1"))
         .within(&["unshare", "--pid", "--fork", "--kill-child"])

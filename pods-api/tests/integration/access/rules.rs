@@ -1,5 +1,5 @@
-//! Tests of the methods, pods and fields that a rule allows, with the responses of all services. The rules match the
-//! user who runs the tests.
+//! Tests of the methods, pods and fields that a rule allows, with the responses of all services. The rules
+//! match the user who runs the tests.
 
 use std::process::Stdio;
 
@@ -41,7 +41,8 @@ fn note(pod: &Pod) -> Option<&str> {
     pod.metadata.as_ref()?.annotations.get("note").map(String::as_str)
 }
 
-/// The number of messages with which a watch of one pod begins. In v1alpha1, the second is INITIAL_SYNC_COMPLETE.
+/// The number of messages with which a watch of one pod begins. In v1alpha1, the second is
+/// INITIAL_SYNC_COMPLETE.
 fn initial_messages(contract: &str) -> usize {
     if contract == "Pods" { 1 } else { 2 }
 }
@@ -136,7 +137,8 @@ fn profile_no_env_hides_the_environment_in_every_answer() {
         check(&calls.events(contract, stream, first + 1)[first].pod, true);
         server.remove_manifest("web.json");
         let last = calls.events(contract, stream, first + 2).pop().unwrap();
-        // In v1alpha1, DELETED has only name, namespace and UID. The documented service sends the whole last state.
+        // In v1alpha1, DELETED has only name, namespace and UID. The documented service sends the whole last
+        // state.
         check(&last.pod, contract == "Pods");
         check(&Pod::decode(calls.lookup(Key::PodUid(UID.into())).unwrap().pod).unwrap(), true);
     }

@@ -67,8 +67,8 @@ fn watches_beyond_the_share_are_refused() {
     assert_eq!(get(&socket, "/api/v1/pods").code, 200);
 }
 
-/// The client stops reading. Meanwhile, others receive every event. When the client reads again, it gets an error,
-/// because it has missed some events.
+/// The client stops reading. Meanwhile, others receive every event. When the client reads again, it gets an
+/// error, because it has missed some events.
 #[test]
 fn watch_of_a_client_that_does_not_read_expires() {
     let large = |generation: usize| {

@@ -28,7 +28,8 @@ fn reported(uid: &str, container: &str) -> v1::Pod {
     v1::Pod { status: Some(status), ..pod(uid) }
 }
 
-/// Starts the other runtime, and then the source, which tries that runtime first. The store has the pods `p` and `q`.
+/// Starts the other runtime, and then the source, which tries that runtime first. The store has the pods `p`
+/// and `q`.
 fn start_beside(fixture: Fixture, other: FakeState) -> (Fixture, FakeRuntime) {
     let sockets = vec![fixture.socket("other.sock"), fixture.socket("cri.sock")];
     let other = FakeRuntime::start(&sockets[0], &Arc::new(Mutex::new(other)));
@@ -54,7 +55,8 @@ fn other_runtimes() -> [FakeState; 2] {
     [FakeState::default(), former]
 }
 
-/// Checks that the source follows the right runtime, and that the pods were never shown as anything but running.
+/// Checks that the source follows the right runtime, and that the pods were never shown as anything but
+/// running.
 #[track_caller]
 fn assert_follows_the_pods(fixture: &Fixture) {
     let shows_only_running = |uid, id| {

@@ -89,8 +89,8 @@ fn columns(row: &str) -> String {
     row.split_whitespace().skip(1).take(3).collect::<Vec<_>>().join(" ")
 }
 
-/// A pod that has crashed once, and whose readiness probe succeeds. Each `~` in the message of the crash becomes a
-/// byte that is not UTF-8.
+/// A pod that has crashed once, and whose readiness probe succeeds. Each `~` in the message of the crash
+/// becomes a byte that is not UTF-8.
 fn ready_pod(message: &str) -> Bytes {
     let pod = json!({
         "metadata": {"name": "app", "namespace": "default", "uid": "p"},

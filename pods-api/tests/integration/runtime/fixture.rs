@@ -86,7 +86,8 @@ impl Fixture {
         Self { state, store, source: None, runtime, events, thread: Some(thread), directory }
     }
 
-    /// Starts the runtime with the pod `p` and its container `a0`, and the source. Waits until the store has the container.
+    /// Starts the runtime with the pod `p` and its container `a0`, and the source. Waits until the store has
+    /// the container.
     pub(crate) fn with_one_running(list_interval: Duration) -> Self {
         let fixture = Self::new(|state| state.add_pod("p", "a0")).start(list_interval);
         fixture.set_pods(&[pod("p")]);
@@ -94,8 +95,8 @@ impl Fixture {
         fixture
     }
 
-    /// Starts the source. `list_interval` applies with and without events, so that the test knows how a change was
-    /// found.
+    /// Starts the source. `list_interval` applies with and without events, so that the test knows how a
+    /// change was found.
     pub(crate) fn start(self, list_interval: Duration) -> Self {
         self.start_with(|config| {
             config.list_interval = list_interval;

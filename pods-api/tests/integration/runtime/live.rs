@@ -187,7 +187,8 @@ fn pod_that_is_removed_before_the_runtime_was_read_stays_while_it_runs() {
 #[test]
 fn unknown_container_of_the_kubelet_is_looked_up_in_the_runtime() {
     let fixture = Fixture::with_one_running(NEVER);
-    // The kubelet reports a restart before the runtime does. The pod shows it, and the server reads the runtime at once.
+    // The kubelet reports a restart before the runtime does. The pod shows it, and the server reads the
+    // runtime at once.
     fixture.with_state(|state| {
         state.end_container("a0", 1, "Error");
         state.add_container("a1");
@@ -196,7 +197,8 @@ fn unknown_container_of_the_kubelet_is_looked_up_in_the_runtime() {
     eventually("the new container", TIMEOUT, || {
         fixture.served_status("p").contains("running(a1) r1").then_some(())
     });
-    // The kubelet reports a container that the runtime does not have. After the next read, the pod no longer shows it.
+    // The kubelet reports a container that the runtime does not have. After the next read, the pod no longer
+    // shows it.
     fixture.set_pods(&[with_container("unknown", 2)]);
     fixture.wait_for("p", "Running a:running(a1) r2 ready last=1/Error");
 }

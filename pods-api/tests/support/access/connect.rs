@@ -11,7 +11,8 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketType, connect, socket};
 use crate::cgroups::within;
 use crate::harness::{ChildGuard, Server};
 
-/// An environment variable of child processes: the path of the socket to which a child connects its standard input.
+/// An environment variable of child processes: the path of the socket to which a child connects its standard
+/// input.
 const CONNECT_TO: &str = "TEST_CONNECTS_STDIN_TO";
 
 /// An environment variable of child processes that keep running after they have connected.
@@ -24,8 +25,8 @@ pub(crate) fn this_test(name: &str) -> Command {
     command
 }
 
-/// Connects the standard input to a socket if this process is a child for which [`CONNECT_TO`] is set. Returns `false`
-/// in other processes.
+/// Connects the standard input to a socket if this process is a child for which [`CONNECT_TO`] is set.
+/// Returns `false` in other processes.
 pub(crate) fn connect_if_asked() -> bool {
     let Some(path) = std::env::var_os(CONNECT_TO) else { return false };
     let address = SocketAddrUnix::new(Path::new(&path)).unwrap();
@@ -39,8 +40,8 @@ pub(crate) fn connect_if_asked() -> bool {
     true
 }
 
-/// Creates a connection that one process opens and another one uses: a child in the cgroup connects the socket, and
-/// this process keeps it. If `stays`, the child keeps running.
+/// Creates a connection that one process opens and another one uses: a child in the cgroup connects the
+/// socket, and this process keeps it. If `stays`, the child keeps running.
 pub(crate) fn connected_by(
     test: &str,
     server: &Server,

@@ -1,5 +1,5 @@
-//! Clients that call and watch without a pause while servers replace each other. They retry nothing: each error is a
-//! failure.
+//! Clients that call and watch without a pause while servers replace each other. They retry nothing: each
+//! error is a failure.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -28,7 +28,8 @@ use tokio::sync::Semaphore;
 use crate::harness::eventually;
 use crate::support::runtime::node::connect;
 
-/// The time between the calls of one client: 200 a second. In a debug build, two cores manage only a tenth of that.
+/// The time between the calls of one client: 200 a second. In a debug build, two cores manage only a tenth of
+/// that.
 const INTERVAL: Duration = Duration::from_millis(if cfg!(debug_assertions) { 50 } else { 5 });
 
 /// How many calls of one client can wait for their answers: those of 2.5 s in an optimized build.
@@ -83,7 +84,8 @@ struct Record {
 struct Newest(AtomicU64);
 
 impl Newest {
-    /// Makes a call that returns a revision, which must not be older than one that was seen before the call began.
+    /// Makes a call that returns a revision, which must not be older than one that was seen before the call
+    /// began.
     async fn check<T>(&self, call: impl Future<Output = Outcome<(u64, T)>>) -> Outcome<T> {
         let before = self.0.load(Ordering::SeqCst);
         let (revision, answer) = call.await?;
@@ -170,7 +172,8 @@ impl Load {
         });
     }
 
-    /// Waits until every watcher has these pods, and every other client has made more calls. No call may have failed.
+    /// Waits until every watcher has these pods, and every other client has made more calls. No call may have
+    /// failed.
     #[track_caller]
     pub(crate) fn expect(&self, expected: &Versions) {
         let calls = || self.record.calls.lock().unwrap().clone();

@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 /// What an agent reads when it starts.
 const PATHS: [&str; 5] = ["/version", "/api", "/api/v1/nodes/node-1", "/api/v1/namespaces", "/api/v1/pods"];
 
-/// Returns what a server answers to an agent, by path. Of pods, it has only the UIDs, because their versions depend on
-/// the server. Returns `None` if a request fails.
+/// Returns what a server answers to an agent, by path. Of pods, it has only the UIDs, because their versions
+/// depend on the server. Returns `None` if a request fails.
 pub(crate) fn answers(mut curl: Command, server: &str, state: &Path, token: &str) -> Option<Value> {
     curl.args(["--silent", "--fail", "--fail-early", "--max-time", "60", "--noproxy", "*"]);
     curl.args(["--oauth2-bearer", token.trim(), "--cacert"]).arg(state.join("ca/tls.crt"));

@@ -23,8 +23,8 @@ pub(crate) fn address(files: &TempDir) -> String {
     config.clusters[0].cluster.as_ref().unwrap().server.clone().unwrap()
 }
 
-/// Starts a program with every source and socket, and a copy of the release's state directory. No source answers.
-/// The copy says that it is from this boot, so its containers still run.
+/// Starts a program with every source and socket, and a copy of the release's state directory. No source
+/// answers. The copy says that it is from this boot, so its containers still run.
 pub(crate) fn start(program: &Path, release: &Path) -> (Server, TempDir) {
     let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     start_with_state_of_boot(program, release, boot_id.trim())

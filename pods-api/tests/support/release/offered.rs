@@ -1,4 +1,5 @@
-//! Asks a program what it offers: commands, flags, variables, metrics, routes and gRPC schemas, each as one line.
+//! Asks a program what it offers: commands, flags, variables, metrics, routes and gRPC schemas, each as one
+//! line.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Unchanged agents in pods read this node's pods, with their own service account tokens: kubectl with the mounted
-//! kubeconfig, and an informer with the files and variables that every pod has.
+//! Unchanged agents in pods read this node's pods, with their own service account tokens: kubectl with the
+//! mounted kubeconfig, and an informer with the files and variables that every pod has.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -16,8 +16,8 @@ const IMAGE: &str = "localhost/agent:1";
 const LISTEN: &str = "--kubernetes-listen=192.0.2.1:10270";
 const RULE: &str = "--allow=serviceaccount=monitoring/agent,profile=no-env";
 
-/// The pod with kubectl, and the service account of pods-api. The latter can read everything, so that the test does
-/// not depend on `deploy/`.
+/// The pod with kubectl, and the service account of pods-api. The latter can read everything, so that the
+/// test does not depend on `deploy/`.
 const OBJECTS: &str = "
 apiVersion: v1
 kind: Namespace
@@ -108,8 +108,8 @@ fn wait_for_answer(kubectl: &mut Command, pods: &str, what: &str) {
     });
 }
 
-/// Follows the documentation for agents without a kubeconfig: creates a certificate authority in `directory`, and a pod
-/// that trusts it.
+/// Follows the documentation for agents without a kubeconfig: creates a certificate authority in `directory`,
+/// and a pod that trusts it.
 fn create_documented_agent(node: &TestNode, directory: &Path) {
     let (page, heading) = ("docs/kubernetes-api.md", "## Agents without a setting for a kubeconfig");
     let mut shell = node.command("bash").unwrap();
@@ -143,7 +143,8 @@ fn agents_in_pods_read_pods_with_their_own_tokens() {
     let mut kubectl =
         in_pod(&node, "kubectl", &["kubectl", "get", "pods", "--all-namespaces", "--output=name"]);
 
-    // The credentials of the kubelet cannot read the keys of tokens, so the API server is asked about each token.
+    // The credentials of the kubelet cannot read the keys of tokens, so the API server is asked about each
+    // token.
     let serving = RunningServer::start(&node, &[]);
     wait_for_answer(&mut kubectl, "pod/kubectl\n", "an answer with the credentials of the kubelet");
     node.stop_component(Component::ApiServer);

@@ -70,8 +70,8 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let proxy = Agent { uid: 1000, host_network: true, ..agent("mesh", "proxy") };
     assert_eq!(proxy.start_and_list(), pods(&node, "--namespace=default"));
 
-    // The directories stay, because agents have them mounted. No socket is left, so that the next server can start.
-    // With `--cascade=foreground`, kubectl returns after the pod has ended.
+    // The directories stay, because agents have them mounted. No socket is left, so that the next server can
+    // start. With `--cascade=foreground`, kubectl returns after the pod has ended.
     let manifests = deployed::path("kubernetes");
     let manifests = manifests.to_str().unwrap();
     node.kubectl(&["delete", "--cascade=foreground", "--filename", manifests, KUBECTL_TIMEOUT]).unwrap();

@@ -47,8 +47,8 @@ pub(super) fn tag_image(node: &TestNode, tag: &str) {
     succeed(node.command("ctr").unwrap().args(["--namespace=k8s.io", "images", "tag"]).args(names));
 }
 
-/// Applies a directory of `deploy/` unchanged, and waits until the new pod is ready. `option` is `--filename` or
-/// `--kustomize`.
+/// Applies a directory of `deploy/` unchanged, and waits until the new pod is ready. `option` is `--filename`
+/// or `--kustomize`.
 pub(super) fn apply(node: &TestNode, option: &str, directory: &str) {
     node.kubectl(&["apply", option, path(directory).to_str().unwrap()]).unwrap();
     wait_until_ready(node);
@@ -123,7 +123,8 @@ pub(super) fn expect_checks(node: &TestNode, expected: &[&str]) {
 }
 
 pub(super) fn start_kube_proxy(node: &TestNode, name: &str) -> ChildGuard {
-    // The API server has the address of this Service itself. kube-proxy would block it, because it has no endpoints.
+    // The API server has the address of this Service itself. kube-proxy would block it, because it has no
+    // endpoints.
     node.kubectl(&["label", "service/kubernetes", "service.kubernetes.io/service-proxy-name=none"]).unwrap();
     let mut proxy = node.command(Clients::Twins.directory().join("kube-proxy")).unwrap();
     proxy.args([

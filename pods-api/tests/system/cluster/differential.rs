@@ -1,8 +1,8 @@
 //! Sends the same generated requests to the API server and to pods-api, and compares the answers.
 //!
-//! Every difference fails the test, unless [`allowances`] has it. *Ours* is what pods-api answers, and *theirs* what the
-//! API server answers. Between two steps, the test waits until both have the same objects, so no answer depends on
-//! timing.
+//! Every difference fails the test, unless [`allowances`] has it. *Ours* is what pods-api answers, and
+//! *theirs* what the API server answers. Between two steps, the test waits until both have the same objects,
+//! so no answer depends on timing.
 
 mod allowances;
 mod client;

@@ -129,8 +129,8 @@ impl EventLog {
         self.recorder.recording.lock().unwrap().events.len()
     }
 
-    /// Waits for an event after `position` that `matches` accepts. Returns the position after it, or `None` if there is
-    /// no such event in time.
+    /// Waits for an event after `position` that `matches` accepts. Returns the position after it, or `None`
+    /// if there is no such event in time.
     #[track_caller]
     pub(super) fn wait_for(&self, position: usize, matches: impl Fn(&WatchedEvent) -> bool) -> Option<usize> {
         let start = Instant::now();
@@ -147,7 +147,8 @@ impl EventLog {
         }
     }
 
-    /// Describes the events after `position`, for the pods whose names `selects` accepts: one text for each event.
+    /// Describes the events after `position`, for the pods whose names `selects` accepts: one text for each
+    /// event.
     #[track_caller]
     pub(super) fn changes(&self, position: usize, selects: impl Fn(&str) -> bool) -> Vec<String> {
         self.catch_up();
@@ -171,8 +172,8 @@ impl EventLog {
         self.recorder.recording.lock().unwrap().events[position..].to_vec()
     }
 
-    /// Waits until the last events are the pods that the server lists now. A list can show a change before its event
-    /// arrives.
+    /// Waits until the last events are the pods that the server lists now. A list can show a change before
+    /// its event arrives.
     #[track_caller]
     fn catch_up(&self) {
         eventually("the events of all listed pods", TIMEOUT, || {
@@ -197,8 +198,8 @@ impl EventLog {
     }
 
     /// Checks the rules that apply to every watch, whatever happens on the node:
-    /// - the first event of a UID is ADDED, the last one can be DELETED, and all others are MODIFIED and change the
-    ///   pod;
+    /// - the first event of a UID is ADDED, the last one can be DELETED, and all others are MODIFIED and
+    ///   change the pod;
     /// - the last events are the pods that the server lists;
     /// - a pod of the API server has only one UID;
     /// - a static pod has only UIDs that the kubelet gave it. `kubelet_uids` contains them by the pod's name.

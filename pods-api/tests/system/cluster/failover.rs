@@ -126,7 +126,8 @@ impl Fleet {
         self.control_plane.kubectl(&["logs", agent]).map_err(|error| error.to_string())
     }
 
-    /// Changes the pods, and waits until each agent leads, and has the pods of its view as the API server has them.
+    /// Changes the pods, and waits until each agent leads, and has the pods of its view as the API server has
+    /// them.
     fn expect_current(&self, round: &str) {
         self.kubectl(&format!("label pods --all --overwrite round={round}"));
         for &(agent, is_moved) in &self.agents {

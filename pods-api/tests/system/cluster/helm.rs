@@ -1,5 +1,5 @@
-//! The Helm chart on a real node: its installation, an upgrade with other values, and its removal. [`super::surge`] then
-//! uses the same node.
+//! The Helm chart on a real node: its installation, an upgrade with other values, and its removal.
+//! [`super::surge`] then uses the same node.
 
 use std::fs;
 
@@ -182,7 +182,8 @@ spec: {policyName: team, validationActions: [Deny]}
     file
 }
 
-/// The flags with which Helm waits for the new pods as in a pipeline, except that they need not stay ready for a minute.
+/// The flags with which Helm waits for the new pods as in a pipeline, except that they need not stay ready
+/// for a minute.
 pub(super) const WAIT: [&str; 3] = ["--wait", "--timeout=5m", "--set=minReadySeconds=0"];
 
 /// Installs or upgrades the chart, and waits for its pods.
@@ -206,7 +207,8 @@ pub(super) fn helm_and_wait(node: &TestNode, arguments: &[&str]) {
 pub(super) fn helm(node: &TestNode, arguments: &[&str]) {
     let output =
         node.command("helm").unwrap().arg("--namespace=kube-system").args(arguments).output().unwrap();
-    // A warning of the API server fails the test. But Helm can also log a warning when it cancels its own watch.
+    // A warning of the API server fails the test. But Helm can also log a warning when it cancels its own
+    // watch.
     let errors = String::from_utf8_lossy(&output.stderr);
     let is_harmless =
         |line: &str| line.contains("watch ended with error") && line.contains("context canceled");
@@ -219,7 +221,8 @@ pub(super) fn helm(node: &TestNode, arguments: &[&str]) {
     );
 }
 
-/// Ends the container of the pod `ends` while the kubelet is stopped, so that the server must read the message itself.
+/// Ends the container of the pod `ends` while the kubelet is stopped, so that the server must read the
+/// message itself.
 fn expect_termination_message(node: &mut TestNode) {
     eventually("the container to start", TIMEOUT, || {
         node.kubectl(&["logs", "ends"]).ok()?.contains("started").then_some(())

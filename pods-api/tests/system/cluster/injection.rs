@@ -1,5 +1,5 @@
-//! The admission policies of the chart and `pods-api inject` give the same pods. The API server only pretends to create
-//! them, so no server has to run.
+//! The admission policies of the chart and `pods-api inject` give the same pods. The API server only pretends
+//! to create them, so no server has to run.
 
 mod obstacles;
 mod warnings;
@@ -214,7 +214,8 @@ fn install_policies(node: &TestNode) {
     eventually("the validating policy to apply", TIMEOUT, || admit(node, &pod).err());
 }
 
-/// Checks that the API server adds no defaults to the policies, which GitOps tools would report as a difference.
+/// Checks that the API server adds no defaults to the policies, which GitOps tools would report as a
+/// difference.
 fn expect_no_drift(node: &TestNode) {
     let manifest = succeed(node.command("helm").unwrap().args([
         "get",

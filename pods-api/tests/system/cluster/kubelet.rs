@@ -1,5 +1,5 @@
-//! The kubelet's own Pods API as a source. pods-api shows what only the kubelet knows, also while the API server is
-//! away. A restart of the kubelet changes no pod.
+//! The kubelet's own Pods API as a source. pods-api shows what only the kubelet knows, also while the API
+//! server is away. A restart of the kubelet changes no pod.
 
 use std::fs;
 use std::process::Command;
@@ -43,8 +43,8 @@ spec:
   containers: [{name: main, image: localhost/test:1, command: [sh, -c, "trap '' TERM; while :; do sleep 1; done"]}]
 "#;
 
-/// Formats the parts of a pod that only the kubelet decides: phase, reason, and the state and the readiness of its only
-/// container.
+/// Formats the parts of a pod that only the kubelet decides: phase, reason, and the state and the readiness
+/// of its only container.
 fn state(pod: &v1::Pod) -> String {
     let Some(status) = &pod.status else { return "no status".to_owned() };
     let container = status.container_statuses.first().map(|container| {
@@ -121,8 +121,8 @@ fn what_the_kubelet_alone_knows_is_shown_without_the_api_server() {
         both_list(&served, name, expected);
     }
 
-    // A kubelet that starts without the API server runs static pods, but answers no calls. A network plugin needs the
-    // pod before it has a sandbox.
+    // A kubelet that starts without the API server runs static pods, but answers no calls. A network plugin
+    // needs the pod before it has a sandbox.
     served.node.stop_component(Component::Kubelet);
     served.write_manifest("proxy.yaml", super::PROXY);
     let name = format!("kube-system/proxy-{NODE_NAME}");
@@ -167,8 +167,8 @@ fn restarts_of_the_kubelet_are_no_events() {
     wait_for_new_connection(&served);
     check_no_event(&served, position, "the kubelet was killed");
 
-    // pods-api takes the path a minute after the kubelet no longer serves it. When the kubelet serves it again, it gets
-    // the path back.
+    // pods-api takes the path a minute after the kubelet no longer serves it. When the kubelet serves it
+    // again, it gets the path back.
     set_pods_api(&served, false);
     served.node.restart_component(Component::Kubelet).unwrap();
     served.wait_for_doctor("served by pods-api, too");
@@ -181,7 +181,8 @@ fn restarts_of_the_kubelet_are_no_events() {
     check_no_event(&served, position, "the kubelet serves its Pods API again");
 }
 
-/// Waits until pods-api has been connected to the kubelet for a second. By then it serves all changes of the kubelet.
+/// Waits until pods-api has been connected to the kubelet for a second. By then it serves all changes of the
+/// kubelet.
 #[track_caller]
 fn wait_for_new_connection(served: &ServedNode) {
     eventually("a connection to the kubelet", TIMEOUT, || served.is_connected_to_kubelet().then_some(()));

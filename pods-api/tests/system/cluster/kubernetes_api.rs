@@ -30,8 +30,8 @@ fn rows(table: &str) -> Vec<Vec<String>> {
     rows
 }
 
-/// The pod without the fields in which both APIs differ. The API server writes the times of probes that never ran as
-/// null, and pods-api omits them. Clients treat an omitted field like null.
+/// The pod without the fields in which both APIs differ. The API server writes the times of probes that never
+/// ran as null, and pods-api omits them. Clients treat an omitted field like null.
 fn comparable(mut pod: Value) -> Value {
     let metadata = pod["metadata"].as_object_mut().unwrap();
     metadata.remove("resourceVersion");

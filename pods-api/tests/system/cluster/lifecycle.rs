@@ -1,5 +1,5 @@
-//! Follows pods from their start to their end: pods-api shows the same as kubectl, and its watch reports each step in
-//! order.
+//! Follows pods from their start to their end: pods-api shows the same as kubectl, and its watch reports each
+//! step in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -55,7 +55,8 @@ spec:
   containers: [{name: main, image: localhost/absent:1}]
 "#;
 
-/// Two pods that ignore SIGTERM. The kubelet waits for the whole grace period, even if a user forces the deletion.
+/// Two pods that ignore SIGTERM. The kubelet waits for the whole grace period, even if a user forces the
+/// deletion.
 const STUBBORN: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -165,7 +166,8 @@ spec:
         served.both_show(stage, &name, &["1/1 Running"]);
     }
     assert!(!output().contains("Deleted"), "it would look like that of the new pod:\n{}", output());
-    // The server waits until the writes to a file have ended. The kubelet does not, so it reads this edit first.
+    // The server waits until the writes to a file have ended. The kubelet does not, so it reads this edit
+    // first.
     let path = served.node.path("/etc/kubernetes/manifests/proxy.yaml");
     let writer = File::options().write(true).open(path).unwrap();
     uids.insert(eventually("the pod of an edit that only the kubelet has read", TIMEOUT, || {

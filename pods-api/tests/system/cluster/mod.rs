@@ -1,7 +1,7 @@
 //! pods-api on a real Kubernetes node.
 //!
-//! A node takes seconds to start. So each test runs many steps on one node, and its assertions name the step that
-//! failed. The nodes of other tests run at the same time, and their processes and cgroups are visible.
+//! A node takes seconds to start. So each test runs many steps on one node, and its assertions name the step
+//! that failed. The nodes of other tests run at the same time, and their processes and cgroups are visible.
 
 mod agent;
 mod agent_tokens;

@@ -1,7 +1,7 @@
 //! Unchanged agents are moved to pods-api by a label, and go on as with the API server.
 //!
-//! `tests/clients/agents` has their manifests. They first run without the label, which shows that the comparisons hold
-//! for the API server itself. The [`twins`] run with and without it at the same time.
+//! `tests/clients/agents` has their manifests. They first run without the label, which shows that the
+//! comparisons hold for the API server itself. The [`twins`] run with and without it at the same time.
 
 pub(super) mod agents;
 mod kubectl;
@@ -146,7 +146,8 @@ fn upgrade(cluster: &Cluster) {
     assert!(deployed::log(&cluster.node).contains("took over the sockets of the running server"));
 }
 
-/// Checks that a pod has the files of its token's volume, also after someone has emptied the directory of the node.
+/// Checks that a pod has the files of its token's volume, also after someone has emptied the directory of the
+/// node.
 fn expect_files_of_the_account(cluster: &Cluster) {
     let script = format!("cd {ACCOUNT} && test -s ca.crt && test -s token && cat namespace service-ca.crt");
     let read = || output(&mut cluster.exec(KUBECTL.name, &["sh", "-c", &script]));

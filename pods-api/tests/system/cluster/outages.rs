@@ -1,5 +1,5 @@
-//! The API server and the kubelet stop and start again. pods-api continues to serve, and its watch reports only real
-//! changes.
+//! The API server and the kubelet stop and start again. pods-api continues to serve, and its watch reports
+//! only real changes.
 
 mod readiness;
 
@@ -17,7 +17,8 @@ use crate::harness::{eventually, succeed};
 /// The address of a second API server, which neither the kubelet nor pods-api uses.
 const OTHER_SERVER: &str = "--server=https://10.0.0.1:6443";
 
-/// The argument of `sleep` in the container that the test kills. No other process on the node has this argument.
+/// The argument of `sleep` in the container that the test kills. No other process on the node has this
+/// argument.
 const KILLED: &str = "8642097";
 
 /// A pod that runs one command. It names its node, so it does not need the scheduler.
@@ -96,8 +97,8 @@ fn restart_kubelet(served: &mut ServedNode) {
     assert!(others.is_empty(), "the kubelet restarted, and other pods had events:\n{}", others.join("\n"));
 }
 
-/// Stops the API server, and checks that everything else continues to work. Returns the UID of a static pod that was
-/// added.
+/// Stops the API server, and checks that everything else continues to work. Returns the UID of a static pod
+/// that was added.
 fn stop_api_server(served: &mut ServedNode) -> String {
     let before = served.pods();
     let position = served.events.position();
@@ -142,8 +143,8 @@ fn stop_api_server(served: &mut ServedNode) -> String {
     ours
 }
 
-/// Changes pods through a second API server on the same store. The kubelet and pods-api receive the changes when the
-/// first one runs again.
+/// Changes pods through a second API server on the same store. The kubelet and pods-api receive the changes
+/// when the first one runs again.
 fn change_pods_through_another_server(served: &mut ServedNode, arguments: &[String]) {
     let mut server = served.command("kube-apiserver");
     let arguments =
@@ -163,7 +164,8 @@ fn change_pods_through_another_server(served: &mut ServedNode, arguments: &[Stri
     server.wait().unwrap();
 }
 
-/// Finds the process of the node or its pods whose command line `matches` accepts. The first element is the program.
+/// Finds the process of the node or its pods whose command line `matches` accepts. The first element is the
+/// program.
 #[track_caller]
 pub(super) fn find_process(node: &TestNode, matches: impl Fn(&[String]) -> bool) -> (Pid, Vec<String>) {
     let read = |pid: Pid| {

@@ -1,5 +1,5 @@
-//! Runs the commands in the README, `docs/cli.md` and the help texts as printed, on a node without a running server.
-//! The node imitates one of kind, where most users try them first.
+//! Runs the commands in the README, `docs/cli.md` and the help texts as printed, on a node without a running
+//! server. The node imitates one of kind, where most users try them first.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -49,8 +49,8 @@ struct Terminal {
 }
 
 impl Terminal {
-    /// Starts a node with the pod and the process that the examples name. Returns `None` if this machine cannot
-    /// run one.
+    /// Starts a node with the pod and the process that the examples name. Returns `None` if this machine
+    /// cannot run one.
     fn open() -> Option<Self> {
         let grpcurl = installed().join("bin/grpcurl");
         if !grpcurl.exists() {
@@ -115,7 +115,8 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
         *server = Some(Background::start(self.shell(&format!("{command}\nwait")).stdout(Stdio::null())));
     }
 
-    /// Creates the DaemonSet that the README moves. Its pod watches pods, and logs the status of each response.
+    /// Creates the DaemonSet that the README moves. Its pod watches pods, and logs the status of each
+    /// response.
     fn create_agent(&self) {
         let watcher = fs::read_to_string(root().join("pods-api/tests/clients/agents/watcher.yaml")).unwrap();
         let agent = watcher.replace("watcher", "fluentd").replace("namespace: agents", "namespace: default");

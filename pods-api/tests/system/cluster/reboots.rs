@@ -173,7 +173,8 @@ fn expect_same(served: &ServedNode, stage: &str, is_expected: impl Fn(&Statuses)
 
 fn is_explained(pod: &str, difference: &Difference) -> bool {
     let field = &difference.field;
-    // A mirror has a generation, and keeps the condition of the last shutdown. The kubelet's static pod does not.
+    // A mirror has a generation, and keeps the condition of the last shutdown. The kubelet's static pod does
+    // not.
     let is_of_mirror = STATIC_PODS.contains(&pod)
         && difference.ours.is_none()
         && (field.ends_with(".observedGeneration") || field.ends_with("[DisruptionTarget]"));

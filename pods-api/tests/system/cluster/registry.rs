@@ -1,5 +1,5 @@
-//! Publishes the files of a release to a registry in the node's network namespace, and installs them from there. That
-//! namespace has no route to any other registry.
+//! Publishes the files of a release to a registry in the node's network namespace, and installs them from
+//! there. That namespace has no route to any other registry.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! A second server on a node, which does not see the kubelet's socket. So it works as it does before Kubernetes 1.37.
+//! A second server on a node, which does not see the kubelet's socket. So it works as it does before
+//! Kubernetes 1.37.
 
 use std::path::PathBuf;
 

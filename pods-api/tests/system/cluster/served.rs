@@ -12,7 +12,8 @@ use crate::harness::{BINARY, eventually, succeed};
 
 pub(super) const SOCKET: &str = "/run/pods-api/pods-api.sock";
 pub(super) const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock";
-/// The time limit for work that the kubelet, the API server and pods-api do one after the other, on a busy machine.
+/// The time limit for work that the kubelet, the API server and pods-api do one after the other, on a busy
+/// machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(200);
 /// kubectl needs much CPU time, so the pauses between its calls grow up to this.
@@ -59,19 +60,21 @@ impl ServedNode {
         fs::remove_file(self.node.path("/etc/kubernetes/manifests").join(file)).unwrap();
     }
 
-    /// Returns the pods that pods-api lists. Repeats the call while it exceeds the rate limit, because some tests poll.
+    /// Returns the pods that pods-api lists. Repeats the call while it exceeds the rate limit, because some
+    /// tests poll.
     pub(super) fn pods(&self) -> Vec<NamedPod> {
         let socket = self.node.path(SOCKET);
         eventually("pods-api to answer ListPods", TIMEOUT, || list_pods(&socket).ok())
     }
 
-    /// Waits until kubectl shows the pods whose names begin with `prefix` as `expected`, each as `READY STATUS`, and
-    /// pods-api prints the same table of all pods.
+    /// Waits until kubectl shows the pods whose names begin with `prefix` as `expected`, each as
+    /// `READY STATUS`, and pods-api prints the same table of all pods.
     ///
     /// Two differences are correct. They are temporary, so this waits until they have ended:
-    /// - After an edit of a static pod's manifest, kubectl shows the API server's mirror of the old one for some 10 s.
-    /// - After a forced deletion, kubectl shows nothing, while the containers still run. pods-api shows the pod as
-    ///   `Terminating` until they have ended.
+    /// - After an edit of a static pod's manifest, kubectl shows the API server's mirror of the old one for
+    ///   some 10 s.
+    /// - After a forced deletion, kubectl shows nothing, while the containers still run. pods-api shows the
+    ///   pod as `Terminating` until they have ended.
     #[track_caller]
     pub(super) fn both_show(&self, stage: &str, prefix: &str, expected: &[&str]) {
         let start = Instant::now();
@@ -116,7 +119,8 @@ impl ServedNode {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// What `pods-api get pods -A` prints of the pods whose names begin with `prefix`, each as `READY STATUS`.
+    /// What `pods-api get pods -A` prints of the pods whose names begin with `prefix`, each as
+    /// `READY STATUS`.
     pub(super) fn printed_states(&self, prefix: &str) -> Vec<String> {
         self.table("pods-api").states(prefix)
     }
@@ -131,7 +135,8 @@ impl ServedNode {
     }
 }
 
-/// The lines that `get pods -A` prints, without AGE and the time of the latest restart: they grow between two calls.
+/// The lines that `get pods -A` prints, without AGE and the time of the latest restart: they grow between two
+/// calls.
 #[derive(Debug, PartialEq, Eq)]
 struct Table(Vec<String>);
 

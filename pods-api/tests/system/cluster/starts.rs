@@ -76,7 +76,8 @@ impl PlainMachine {
         Self(ChildGuard(command.spawn().unwrap()))
     }
 
-    /// Runs a client command in the namespaces of the server. Returns whether it succeeded, and what it printed.
+    /// Runs a client command in the namespaces of the server. Returns whether it succeeded, and what it
+    /// printed.
     fn client(&self, arguments: &[&str]) -> (bool, String) {
         let mut command = Command::new("nsenter");
         command.arg(format!("--target={}", self.0.0.id())).args(["--mount", "--net"]);

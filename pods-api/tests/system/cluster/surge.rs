@@ -15,7 +15,8 @@ use crate::chart;
 use crate::harness::eventually;
 use crate::support::handover::load::{Addresses, LIMITS, Load, Versions};
 
-/// Installs or upgrades the chart, with every listener and these flags of the server. `wait` has flags for Helm.
+/// Installs or upgrades the chart, with every listener and these flags of the server. `wait` has flags for
+/// Helm.
 fn upgrade(node: &TestNode, flags: &[&str], wait: &[&str]) {
     let values = json!({
         "surge": {"enabled": true},

@@ -1,7 +1,8 @@
-//! The example tracer runs as a pod beside short pods, a build, nested cgroups, and a server that is upgraded, frozen and
-//! killed. `annotate` reads the output of other tools on the same node.
+//! The example tracer runs as a pod beside short pods, a build, nested cgroups, and a server that is
+//! upgraded, frozen and killed. `annotate` reads the output of other tools on the same node.
 //!
-//! Each pod executes a link that has the pod's name, so each line of the tracer shows whether its pod is right.
+//! Each pod executes a link that has the pod's name, so each line of the tracer shows whether its pod is
+//! right.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -32,7 +33,8 @@ fn tracer_finds_the_pod_of_each_exec_on_a_busy_node() {
         &["install", "pods-api", chart::path().to_str().unwrap(), "--set=agents.enabled=true"],
     );
     expect_each_exec(&node, 100, 5_000);
-    // Unlike a node in a container, this one sees all cgroups of the machine, so the events of the host are known, too.
+    // Unlike a node in a container, this one sees all cgroups of the machine, so the events of the host are
+    // known, too.
     let log = node.kubectl(&["logs", "daemonset/tracer"]).unwrap();
     assert_eq!(log.lines().find(|line| line.starts_with('?')), None);
     expect_annotated_tools(&node);
@@ -113,8 +115,8 @@ fn expect_annotated_tools(node: &TestNode) {
     }
 }
 
-/// Counts the lines that contain a text. An event does not wait for the name of its container, so a line can have the start of
-/// the container ID instead. `ids` has that for each pod.
+/// Counts the lines that contain a text. An event does not wait for the name of its container, so a line can
+/// have the start of the container ID instead. `ids` has that for each pod.
 fn events(log: &str, text: &str, ids: &BTreeMap<String, String>) -> BTreeMap<String, usize> {
     let mut seen = BTreeMap::new();
     for line in log.lines().filter(|line| line.contains(text)) {

@@ -50,8 +50,8 @@ fn clients_have_the_right_pods_after_updates_and_with_any_seccomp_profile() {
     assert!(!log.lines().any(|line| line.contains("WARN") && line.contains("io_uring")), "{log}");
 }
 
-/// Waits until all clients have the pods that the API server has, as the server lists them now. Each client must have
-/// read all pods this many times: once from each server.
+/// Waits until all clients have the pods that the API server has, as the server lists them now. Each client
+/// must have read all pods this many times: once from each server.
 #[track_caller]
 fn expect_same_pods(stage: &str, node: &TestNode, clients: &[Follower], syncs: usize) {
     eventually(&format!("{stage}: all clients to have the right pods"), TIMEOUT, || {

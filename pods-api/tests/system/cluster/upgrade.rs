@@ -1,4 +1,5 @@
-//! Upgrades from a release, and rollbacks to it. These tests need its program, so only `cargo xtask upgrade` runs them.
+//! Upgrades from a release, and rollbacks to it. These tests need its program, so only `cargo xtask upgrade`
+//! runs them.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -48,7 +49,8 @@ fn released_version() -> String {
     line.split_whitespace().nth(1).unwrap().to_owned()
 }
 
-/// Lists the pods of the namespace `default` over TLS, until these are the expected ones. Without `token`, as root.
+/// Lists the pods of the namespace `default` over TLS, until these are the expected ones. Without `token`, as
+/// root.
 #[track_caller]
 fn expect_pods(node: &TestNode, token: Option<&str>, expected: &[&str]) -> Value {
     let token = token.map(|token| format!("--token={}", token.trim()));

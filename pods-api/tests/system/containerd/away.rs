@@ -72,8 +72,8 @@ fn containerd_killed_under_load_loses_nothing() {
         }
         // One list can be in progress now, and two more are enough.
         let earlier_lists = count_lists(&fixture);
-        // containerd sometimes loses the exit code of a container that ends while containerd is away. pods-api shows what
-        // containerd reports.
+        // containerd sometimes loses the exit code of a container that ends while containerd is away.
+        // pods-api shows what containerd reports.
         for (uid, container, expected_code) in
             [(&ends_while_away, &away_container, 9), (&ends_before, &ended_container, 5)]
         {
@@ -105,7 +105,8 @@ fn containerd_killed_under_load_loses_nothing() {
         watch.wait_for(uid, |text| text == "deleted");
         assert_eq!(watch.history(uid), fixture.watch.history(uid), "{uid}: all watches see the same");
     }
-    // A watch that was opened while containerd was away has the same events from then on. Its events can arrive later.
+    // A watch that was opened while containerd was away has the same events from then on. Its events can
+    // arrive later.
     for (uid, watch) in made.iter().flat_map(|uid| late_watches.iter().map(move |watch| (uid, watch))) {
         if watch.history(uid).is_empty() {
             continue;
@@ -138,8 +139,8 @@ impl Step {
     }
 }
 
-/// Creates and removes pods, one after the other, on another thread. While containerd is away, the thread waits to remove
-/// the pod.
+/// Creates and removes pods, one after the other, on another thread. While containerd is away, the thread
+/// waits to remove the pod.
 struct Churn {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Vec<String>>,

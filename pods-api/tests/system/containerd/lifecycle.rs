@@ -1,5 +1,5 @@
-//! Follows pods with a real containerd from their start to their end. Each step has its own pods. All steps share one
-//! containerd, because starting it takes seconds.
+//! Follows pods with a real containerd from their start to their end. Each step has its own pods. All steps
+//! share one containerd, because starting it takes seconds.
 
 use super::{ContainerdFixture, FOREVER, WAITING};
 use crate::harness::{TIMEOUT, binary, cannot_run, eventually, succeed};
@@ -26,11 +26,11 @@ fn status_follows_a_real_containerd() {
     assert_eq!(fixture.server.metric("pods_api_status_comparisons_total"), Some(0.0), "there is no kubelet");
 }
 
-/// Starts a pod whose container runs a script only after the watch has shown it as running. Returns the IDs of the
-/// sandbox and the container.
+/// Starts a pod whose container runs a script only after the watch has shown it as running. Returns the IDs
+/// of the sandbox and the container.
 ///
-/// On a busy machine, a container that ends by itself can do so before the server has read its start, and before
-/// containerd watches its memory.
+/// On a busy machine, a container that ends by itself can do so before the server has read its start, and
+/// before containerd watches its memory.
 fn run_script(fixture: &mut ContainerdFixture, uid: &str, policy: &str, script: &str) -> (String, String) {
     fixture.write_pod(uid, &format!("restartPolicy: {policy}, containers: [{{name: a, image: '{IMAGE}'}}]"));
     let sandbox = fixture.node.run_sandbox(uid, &format!("{uid}-node-1"), 0, SandboxOptions::default());

@@ -55,7 +55,8 @@ impl ContainerdFixture {
         self.watch.wait_for(uid, |text| text.starts_with("Pending"));
     }
 
-    /// Starts a pod with the container `a`, which runs `command`. Returns the IDs of the sandbox and the container.
+    /// Starts a pod with the container `a`, which runs `command`. Returns the IDs of the sandbox and the
+    /// container.
     fn run_pod(&mut self, uid: &str, policy: &str, command: &[&str]) -> (String, String) {
         self.write_pod(uid, &format!("restartPolicy: {policy}, containers: [{{name: a, image: '{IMAGE}'}}]"));
         let sandbox = self.node.run_sandbox(uid, &format!("{uid}-node-1"), 0, SandboxOptions::default());
@@ -92,7 +93,8 @@ impl ContainerdFixture {
         status.pod_i_ps.iter().map(|pod| pod.ip().to_owned()).collect()
     }
 
-    /// Waits until GetPod and the watch show this status. Replaces `$a` in it with the ID that `ids` has for `a`.
+    /// Waits until GetPod and the watch show this status. Replaces `$a` in it with the ID that `ids` has for
+    /// `a`.
     #[track_caller]
     fn wait_for(&self, uid: &str, expected: &str, ids: &[(&str, &str)]) {
         let expected = with_ids(expected, ids);
@@ -108,9 +110,9 @@ impl ContainerdFixture {
         self.watch.wait_for(uid, |text| text == expected);
     }
 
-    /// Checks which states the watch has shown. Consecutive states that differ only in the phase count as the last of
-    /// them, because an exit changes the phase only with the next read of the runtime. Ignores the moment between the
-    /// creation and the start of a restarted container.
+    /// Checks which states the watch has shown. Consecutive states that differ only in the phase count as the
+    /// last of them, because an exit changes the phase only with the next read of the runtime. Ignores the
+    /// moment between the creation and the start of a restarted container.
     fn assert_events(&self, uid: &str, expected: &[&str], ids: &[(&str, &str)]) {
         let is_restarting = |text: &String| text.contains("waiting()") && text.contains(" last=");
         let mut seen = self.watch.history(uid);

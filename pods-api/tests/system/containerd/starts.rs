@@ -61,8 +61,8 @@ fn every_container_is_found_by_its_process_from_its_first_instruction_on() {
                 let pid = first_process(&cgroup_root, &id);
                 let start = Instant::now();
                 let answer = ask_at(&server, Key::Pid(pid));
-                // The runtime's own processes come first. They fork in the cgroup, execute nothing, and end soon, so
-                // only kernel events report them.
+                // The runtime's own processes come first. They fork in the cgroup, execute nothing, and end
+                // soon, so only kernel events report them.
                 let is_gone = answer.as_ref().is_err_and(|error| error.contains("there is no process"));
                 if has_process_events || !is_gone {
                     break (pid, answer, start.elapsed());
@@ -112,7 +112,8 @@ fn every_container_is_found_by_its_process_from_its_first_instruction_on() {
     });
 }
 
-/// A short container ends before the runtime has reported it. While its process exits, `/proc` has no cgroup for it.
+/// A short container ends before the runtime has reported it. While its process exits, `/proc` has no cgroup
+/// for it.
 #[test]
 fn process_of_an_unreported_container_is_found_at_each_moment_of_its_exit() {
     let Some((mut fixture, _mounts)) = super::kernel_exits::start(&["--rate-limit-qps=1000000"]) else {

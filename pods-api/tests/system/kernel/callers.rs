@@ -1,4 +1,5 @@
-//! Tests of how a server with eBPF identifies callers. `cargo xtask vm` runs them on kernels without SO_PEERPIDFD, too.
+//! Tests of how a server with eBPF identifies callers. `cargo xtask vm` runs them on kernels without
+//! SO_PEERPIDFD, too.
 
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
@@ -27,7 +28,8 @@ pub(super) struct Fixture {
 }
 
 impl Fixture {
-    /// `None` if this machine cannot load the programs, or if this process is a client that a test has started.
+    /// `None` if this machine cannot load the programs, or if this process is a client that a test has
+    /// started.
     pub(super) fn start() -> Option<Self> {
         if connect_if_asked() || !can_load() {
             return None;
@@ -73,7 +75,8 @@ impl Fixture {
 pub(super) struct Successor(Pid);
 
 impl Successor {
-    /// Creates the process directly in a cgroup. Unlike `ns_last_pid`, this does not affect the IDs of other processes.
+    /// Creates the process directly in a cgroup. Unlike `ns_last_pid`, this does not affect the IDs of other
+    /// processes.
     pub(super) fn start(pid: u32, cgroup: &Path) -> Self {
         const CLONE_INTO_CGROUP: u64 = 1 << 33;
         let cgroup = File::open(cgroup).unwrap();
@@ -81,7 +84,8 @@ impl Successor {
         let mut arguments = [0_u64; 11];
         (arguments[0], arguments[4]) = (CLONE_INTO_CGROUP, libc::SIGCHLD as u64);
         (arguments[8], arguments[9], arguments[10]) = (&raw const pid as u64, 1, cgroup.as_raw_fd() as u64);
-        // SAFETY: the arguments are valid for their size. Like that of `fork`, the child only makes system calls.
+        // SAFETY: the arguments are valid for their size. Like that of `fork`, the child only makes system
+        // calls.
         let child = unsafe { libc::syscall(libc::SYS_clone3, arguments.as_ptr(), size_of_val(&arguments)) };
         if child == 0 {
             let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));

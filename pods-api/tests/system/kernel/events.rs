@@ -27,7 +27,8 @@ fn events_of_a_container_are_reported_once_and_in_order() {
     let is_last = |event: &KernelEvent| *event == KernelEvent::CgroupReleased(above);
     let mut events = programs.events_until("the last event", |events| events.iter().any(is_last));
     events.retain(|event| cgroup_of(event).is_some_and(|id| ours.contains(&id)));
-    // The cgroups above the container become populated with it. The order of these events depends on the kernel.
+    // The cgroups above the container become populated with it. The order of these events depends on the
+    // kernel.
     let populated = |id, is_populated| KernelEvent::CgroupPopulated { id, is_populated };
     let (changes, others): (Vec<_>, Vec<_>) =
         events.iter().cloned().partition(|event| matches!(event, KernelEvent::CgroupPopulated { .. }));
@@ -129,7 +130,8 @@ fn oom_kill_of_a_whole_container_is_reported_before_its_exit() {
     assert!(events.iter().filter(is_victim).count() < 20, "not each victim is an event: {events:?}");
 }
 
-/// A memory limit for the container. If the memory controller uses cgroup v1, the limit is on a separate cgroup there.
+/// A memory limit for the container. If the memory controller uses cgroup v1, the limit is on a separate
+/// cgroup there.
 struct MemoryLimit {
     /// The cgroup with the limit.
     cgroup: PathBuf,

@@ -1,4 +1,5 @@
-//! Compares the exit that the eBPF programs report for a first process with what its parent gets from `waitpid`.
+//! Compares the exit that the eBPF programs report for a first process with what its parent gets from
+//! `waitpid`.
 
 use std::fs;
 use std::io::Write as _;

@@ -31,8 +31,8 @@ fn sleeping_workers_add_no_iowait_and_no_io_pressure() {
             client
         })
     });
-    // The pressure of the cgroup includes all iowait of its threads. The kernel reports iowait only for the whole machine,
-    // so it is that of the servers only if there is no disk, as in `cargo xtask vm`.
+    // The pressure of the cgroup includes all iowait of its threads. The kernel reports iowait only for the
+    // whole machine, so it is that of the servers only if there is no disk, as in `cargo xtask vm`.
     let has_disk = fs::read_dir("/sys/block").unwrap().next().is_some();
     let waited_seconds = || {
         let pressure = IoPressure::from_file(cgroups.root().join("io.pressure")).unwrap().some.total;

@@ -1,5 +1,5 @@
-//! Tests of the eBPF programs with real cgroups and processes. They need root. `cargo xtask vm` runs them on other
-//! kernels.
+//! Tests of the eBPF programs with real cgroups and processes. They need root. `cargo xtask vm` runs them on
+//! other kernels.
 
 mod callers;
 mod capabilities;

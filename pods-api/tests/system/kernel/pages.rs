@@ -1,5 +1,5 @@
-//! Answers that the server sends without a copy. The kernel reads their pages only when the client reads, so these
-//! tests also run with other kernels.
+//! Answers that the server sends without a copy. The kernel reads their pages only when the client reads, so
+//! these tests also run with other kernels.
 
 use std::collections::HashMap;
 

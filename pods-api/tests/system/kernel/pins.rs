@@ -39,7 +39,8 @@ const PROGRAMS: [&str; 9] = [
     "pods_rmdir",
 ];
 
-/// A mount namespace with a new bpf file system, which several servers can share. Its pins are removed with it.
+/// A mount namespace with a new bpf file system, which several servers can share. Its pins are removed with
+/// it.
 pub(crate) struct MountNamespace(std::process::Child);
 
 impl MountNamespace {
@@ -229,7 +230,8 @@ fn documented_reader_finds_pods_also_after_a_restart() {
     let expected = CgroupEntry::new(POD_UID, Some(CONTAINER_ID), None).unwrap();
     assert_eq!((entry, entry.flags), (expected, FLAG_CONTAINER));
 
-    // A reader keeps the map over a restart of the server, which removes the entries of cgroups that are gone.
+    // A reader keeps the map over a restart of the server, which removes the entries of cgroups that are
+    // gone.
     server.stop();
     map.get(&id, 0).expect("the entries stay while no server runs");
     cgroups.remove();

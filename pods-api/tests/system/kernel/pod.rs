@@ -72,8 +72,8 @@ pub(super) fn start_in(cgroup: &Path, program: &Command) -> Child {
 
 /// Starts a process that ends when its input closes, and moves it into a cgroup.
 ///
-/// `spawn` can return before `sched_process_exec` fires. If the process is moved at that moment, `pods_exec` and
-/// `pods_attach` can both count it. To prevent this, the move waits until the process has echoed a byte.
+/// `spawn` can return before `sched_process_exec` fires. If the process is moved at that moment, `pods_exec`
+/// and `pods_attach` can both count it. To prevent this, the move waits until the process has echoed a byte.
 pub(super) fn start_and_move_to(cgroup: &Path) -> Child {
     let mut child = Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();

@@ -1,4 +1,5 @@
-//! Access rules without eBPF, on kernels with and without SO_PEERPIDFD. `cargo xtask vm` runs this on both kinds.
+//! Access rules without eBPF, on kernels with and without SO_PEERPIDFD. `cargo xtask vm` runs this on both
+//! kinds.
 
 use crate::harness::{Setup, binary, stderr, succeed};
 

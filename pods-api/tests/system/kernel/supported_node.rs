@@ -1,6 +1,8 @@
-//! The largest node that the manual supports, with hand-made cgroups. `cargo xtask vm --supported-node` boots it.
+//! The largest node that the manual supports, with hand-made cgroups. `cargo xtask vm --supported-node` boots
+//! it.
 //!
-//! The emulator has 128 or 512 possible CPUs, but only two run, and it reaches a small part of 20,000 forks a second.
+//! The emulator has 128 or 512 possible CPUs, but only two run, and it reaches a small part of 20,000 forks a
+//! second.
 
 use std::fs;
 use std::path::Path;
@@ -28,7 +30,8 @@ fn uid(pod: usize) -> String {
     format!("{pod:08x}-0000-4000-8000-000000000000")
 }
 
-/// Starts processes that only sleep. They share the memory of this one, so each costs little more than its kernel stack.
+/// Starts processes that only sleep. They share the memory of this one, so each costs little more than its
+/// kernel stack.
 fn start_processes(cgroup: &Path) -> Vec<Pid> {
     extern "C" fn sleep(_: *mut libc::c_void) -> libc::c_int {
         loop {

@@ -1,11 +1,11 @@
-//! Tests of the reasons for which the eBPF programs cannot be loaded. The server then runs without them, and reports
-//! the reason in one line.
+//! Tests of the reasons for which the eBPF programs cannot be loaded. The server then runs without them, and
+//! reports the reason in one line.
 
 use super::can_load;
 use crate::harness::{Server, Setup};
 
-/// Prepares a server that a shell script starts in a new mount namespace, with a bpf file system of its own for the
-/// pins. The script ends with `exec "$@"`. Returns `None` if this machine cannot load the programs.
+/// Prepares a server that a shell script starts in a new mount namespace, with a bpf file system of its own
+/// for the pins. The script ends with `exec "$@"`. Returns `None` if this machine cannot load the programs.
 #[track_caller]
 fn setup(script: &str) -> Option<Setup> {
     let script = format!("mount -t bpf bpf /sys/fs/bpf && {{ {script}; }}");
@@ -19,8 +19,8 @@ fn start(script: &str) -> Option<Server> {
     Some(setup(script)?.argument("--ebpf=auto").start())
 }
 
-/// Returns the state of eBPF in the readiness report. Checks that the log, the metric and `doctor` agree with it.
-/// `label` is the state in the metric.
+/// Returns the state of eBPF in the readiness report. Checks that the log, the metric and `doctor` agree with
+/// it. `label` is the state in the metric.
 #[track_caller]
 fn ebpf_state(server: &Server, label: &str) -> String {
     let (code, report) = server.http("/readyz?verbose");

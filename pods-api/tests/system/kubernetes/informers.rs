@@ -23,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// A pod that replaces [`OTHER`].
 const EDITED: &str = "7c0f6a52-0000-4000-8000-0000000000c3";
 
-/// The most requests that an informer needs after a restart of the server. The one of Python watches twice from the old
-/// version, lists, and watches.
+/// The most requests that an informer needs after a restart of the server. The one of Python watches twice
+/// from the old version, lists, and watches.
 const REQUESTS_AFTER_RESTART: usize = 4;
 
 /// Running informers. Dropping them ends them.
@@ -140,8 +140,8 @@ impl Informers {
         self.all.iter_mut().for_each(|informer| informer.wait_for_pods(pods));
     }
 
-    /// Checks that the informers have sent no more requests than they need after a restart. `metrics` are those of the
-    /// server since then.
+    /// Checks that the informers have sent no more requests than they need after a restart. `metrics` are
+    /// those of the server since then.
     #[track_caller]
     pub(crate) fn assert_no_loop(&self, metrics: &str) {
         let count = |kind: &str| {

@@ -19,8 +19,8 @@ use crate::harness::{ChildGuard, cannot_run, eventually, root};
 use crate::support::port::ReservedPort;
 use crate::support::runtime::fake::{FakeRuntime, FakeState};
 
-/// How long a change may take. Prometheus updates its targets every five seconds, and waits longer after each failed
-/// request.
+/// How long a change may take. Prometheus updates its targets every five seconds, and waits longer after each
+/// failed request.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running Prometheus. Dropping it ends the process.

@@ -1,7 +1,7 @@
 //! Turns arbitrary bytes into actions of clients, and checks that the server then frees everything.
 //!
-//! The check runs when all calls have ended, but the connections are still open. Closing a connection also frees calls
-//! that the connection has lost track of, so a later check would not find them.
+//! The check runs when all calls have ended, but the connections are still open. Closing a connection also
+//! frees calls that the connection has lost track of, so a later check would not find them.
 
 use std::time::Duration;
 
@@ -31,7 +31,8 @@ const FIELDS: [&[(&str, &str)]; 6] = [
     &[("x-pods-api-slow", "coalesce")],
 ];
 
-/// An empty message, one with the UID of a pod, and a Lookup that waits a minute for a pod that does not exist.
+/// An empty message, one with the UID of a pod, and a Lookup that waits a minute for a pod that does not
+/// exist.
 const MESSAGES: [&[u8]; 3] = [&[], b"\x0a\x02u0", b"\x0a\x04none\x42\x02\x08\x3c"];
 
 /// A client, and the streams that it has opened.

@@ -25,7 +25,8 @@ fn sent(node: &Node) -> u64 {
     node.service().hub.watchers().iter().map(|watch| watch.sent).sum()
 }
 
-/// Gives the connection turns until it has nothing more to do. Returns how much `count` grew in the largest turn.
+/// Gives the connection turns until it has nothing more to do. Returns how much `count` grew in the largest
+/// turn.
 fn largest_turn(client: &mut Client, count: impl Fn() -> u64) -> u64 {
     let (mut largest, mut before) = (0, count());
     loop {

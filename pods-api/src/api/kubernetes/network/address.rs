@@ -78,7 +78,8 @@ impl NetworkAddress {
         Self { agents: Some(agents), ..self }
     }
 
-    /// Serves every process of this machine at a port, without encryption. Access rules for unknown callers apply.
+    /// Serves every process of this machine at a port, without encryption. Access rules for unknown callers
+    /// apply.
     #[must_use]
     pub fn without_tls(port: u16) -> Self {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -169,7 +170,8 @@ impl NetworkAddress {
             self.spawn_connection(api, socket, client, sockets.clone(), connections);
             // Free the tasks that have ended.
             while connections.try_join_next().is_some() {}
-            // Let the new task answer a request that has already arrived, before the next connection is accepted.
+            // Let the new task answer a request that has already arrived, before the next connection is
+            // accepted.
             tokio::task::yield_now().await;
         }
     }
@@ -204,7 +206,8 @@ impl NetworkAddress {
         }
     }
 
-    /// Listens at the address. Retries while another process has the port, or the node does not have the address yet.
+    /// Listens at the address. Retries while another process has the port, or the node does not have the
+    /// address yet.
     async fn bind(&self) -> TcpListener {
         loop {
             match self.try_bind().await {

@@ -1,7 +1,7 @@
 //! The private key of a certificate authority, in any usual format.
 //!
-//! `rcgen` signs certificates, but reads only keys in PKCS #8. cert-manager and older versions of OpenSSL also write
-//! other formats, which `rustls` reads.
+//! `rcgen` signs certificates, but reads only keys in PKCS #8. cert-manager and older versions of OpenSSL
+//! also write other formats, which `rustls` reads.
 
 use rcgen::{
     PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PKCS_RSA_SHA256, PublicKeyData,

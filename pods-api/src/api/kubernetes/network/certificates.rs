@@ -1,10 +1,10 @@
 //! The certificate authority (CA) that clients trust, and the certificate of the server.
 //!
-//! The server creates its certificate at each start. The CA survives restarts, because clients have it in their
-//! configuration. It is the server's own, or one for the whole cluster that the user provides.
+//! The server creates its certificate at each start. The CA survives restarts, because clients have it in
+//! their configuration. It is the server's own, or one for the whole cluster that the user provides.
 //!
-//! The server's certificate does not expire, because a server can run for years. Agents trust the CA because they mount
-//! its directory, not because of dates.
+//! The server's certificate does not expire, because a server can run for years. Agents trust the CA because
+//! they mount its directory, not because of dates.
 
 use std::collections::HashSet;
 use std::io::{self, Write as _};

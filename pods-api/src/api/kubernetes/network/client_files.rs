@@ -1,8 +1,8 @@
 //! The files with which clients connect.
 //!
-//! Agents in pods mount a directory with the certificate authority, and with a kubeconfig that names the pod's own
-//! token file. Another kubeconfig is for people and agents on the host. It has a secret token, so only the user of this
-//! server can read it.
+//! Agents in pods mount a directory with the certificate authority, and with a kubeconfig that names the
+//! pod's own token file. Another kubeconfig is for people and agents on the host. It has a secret token, so
+//! only the user of this server can read it.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, Write as _};
@@ -44,7 +44,8 @@ pub struct ClientFiles {
 }
 
 impl ClientFiles {
-    /// The files of the server whose Kubernetes API has this UNIX socket, and whose state directory is `state`.
+    /// The files of the server whose Kubernetes API has this UNIX socket, and whose state directory is
+    /// `state`.
     #[must_use]
     pub fn new(socket: &Path, state: PathBuf) -> Self {
         Self { agents: socket.with_file_name("agent"), state, caveat: None }
@@ -61,8 +62,8 @@ impl ClientFiles {
         state.join(KUBECONFIG)
     }
 
-    /// Writes the files for a server at this address, except those that are current. So a full disk is no error after
-    /// a restart. After an error, writes the other files.
+    /// Writes the files for a server at this address, except those that are current. So a full disk is no
+    /// error after a restart. After an error, writes the other files.
     fn write(&self, server: SocketAddr, authority: &str, host_token: &str) -> io::Result<()> {
         let for_pods = kubeconfig(server, authority, &format!("tokenFile: {POD_TOKEN}"));
         let for_host = kubeconfig(server, authority, &format!("token: {host_token}"));
@@ -90,7 +91,8 @@ impl FilesProblem {
         Option::clone(&self.0.load_full())
     }
 
-    /// Writes the files in a task, which retries until it succeeds. Waits for its first attempt, but not for a stalled disk.
+    /// Writes the files in a task, which retries until it succeeds. Waits for its first attempt, but not for
+    /// a stalled disk.
     pub(super) async fn write_until_done(
         &self,
         files: &ClientFiles,

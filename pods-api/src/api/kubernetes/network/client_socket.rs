@@ -1,8 +1,9 @@
 //! Limits what the kernel holds for a TCP client that does not read.
 //!
-//! Socket buffers count towards the memory limit of the container. By default, a socket takes megabytes of a response,
-//! and keeps them for minutes after it was closed. This one takes few bytes that it cannot send, and stays open, and so
-//! within the limits of connections, until it has sent them. If it is dropped earlier, it discards them.
+//! Socket buffers count towards the memory limit of the container. By default, a socket takes megabytes of a
+//! response, and keeps them for minutes after it was closed. This one takes few bytes that it cannot send,
+//! and stays open, and so within the limits of connections, until it has sent them. If it is dropped earlier,
+//! it discards them.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,7 +1,8 @@
 //! Serves the Kubernetes API at TCP addresses, for clients that cannot connect to a UNIX socket.
 //!
-//! Everyone who can reach an address can connect. So with TLS, clients must identify themselves soon. Until a rule has
-//! admitted a client, no share counts its connection, and such connections are limited; see [`new_connections`].
+//! Everyone who can reach an address can connect. So with TLS, clients must identify themselves soon. Until a
+//! rule has admitted a client, no share counts its connection, and such connections are limited; see
+//! [`new_connections`].
 
 mod address;
 mod authority_key;

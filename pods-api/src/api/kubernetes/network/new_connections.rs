@@ -1,9 +1,9 @@
-//! The connections that no caller's share counts yet, because their clients have not sent the token of an admitted
-//! caller.
+//! The connections that no caller's share counts yet, because their clients have not sent the token of an
+//! admitted caller.
 //!
-//! If there are too many, the server closes the oldest one, which has had the most time. So idle connections do not
-//! keep other clients out. If one address has more than a quarter of them, the server closes the oldest one of that
-//! address. So a client that connects without a pause closes only its own connections.
+//! If there are too many, the server closes the oldest one, which has had the most time. So idle connections
+//! do not keep other clients out. If one address has more than a quarter of them, the server closes the
+//! oldest one of that address. So a client that connects without a pause closes only its own connections.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -31,10 +31,11 @@ struct NewConnection {
     identified: Identified,
 }
 
-/// The most such connections with this limit of open files. The module `descriptors` reserves file descriptors for them.
+/// The most such connections with this limit of open files. The module `descriptors` reserves file
+/// descriptors for them.
 ///
-/// An agent opens a connection for each of its concurrent requests. 1,280 are enough for one that opens its whole share
-/// of forwarded streams at once.
+/// An agent opens a connection for each of its concurrent requests. 1,280 are enough for one that opens its
+/// whole share of forwarded streams at once.
 pub(crate) fn max_new_connections(open_files: Option<u64>) -> usize {
     (open_files.unwrap_or(u64::MAX) / 8).clamp(128, 1280) as usize
 }

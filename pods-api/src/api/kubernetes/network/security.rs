@@ -1,4 +1,5 @@
-//! Serves an accepted TCP connection with TLS, and limits the connections whose clients have not identified themselves.
+//! Serves an accepted TCP connection with TLS, and limits the connections whose clients have not identified
+//! themselves.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -26,7 +27,8 @@ use crate::util::lock;
 use crate::util::supervisor::isolated;
 use crate::util::tls::Acceptor;
 
-/// How long a client can take to identify itself. Includes the TLS handshake, and questions to the API server.
+/// How long a client can take to identify itself. Includes the TLS handshake, and questions to the API
+/// server.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Encrypts the traffic, and identifies callers by their tokens.
@@ -35,7 +37,8 @@ pub(super) struct TlsSecurity {
     pub(super) authenticator: Authenticator,
     /// The certificate that clients must trust, as PEM.
     pub(super) authority: String,
-    /// Created with the first connection, when the limit of open files has been raised. Only one thread locks it.
+    /// Created with the first connection, when the limit of open files has been raised. Only one thread locks
+    /// it.
     new: Mutex<Option<NewConnections>>,
 }
 

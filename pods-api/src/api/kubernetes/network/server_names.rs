@@ -1,6 +1,7 @@
 //! The names for which the certificate of the server is valid.
 //!
-//! A client that has read pods from the kubelet or the API server must be able to keep the name that it verifies.
+//! A client that has read pods from the kubelet or the API server must be able to keep the name that it
+//! verifies.
 
 use std::net::IpAddr;
 
@@ -10,14 +11,15 @@ use x509_parser::prelude::{FromDer as _, GeneralName, GeneralSubtree, X509Certif
 
 use crate::pod::NodeName;
 
-/// The names of the API server inside a cluster. Some clients verify one of them whatever address they connect to.
-/// The host alias of a moved pod has the same names.
+/// The names of the API server inside a cluster. Some clients verify one of them whatever address they
+/// connect to. The host alias of a moved pod has the same names.
 const API_SERVER: [&str; 4] =
     ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
 
 /// Returns the address of the server, and its names: those of the node, of the host and of the API server.
 ///
-/// Leaves out names that one of the `authorities` must not certify. Clients would reject the whole certificate.
+/// Leaves out names that one of the `authorities` must not certify. Clients would reject the whole
+/// certificate.
 pub(super) fn server_names(
     address: IpAddr,
     node: Option<&NodeName>,

@@ -1,4 +1,5 @@
-//! Serves the connections that the standby accepts while the server is down. Runs on the standby's main thread.
+//! Serves the connections that the standby accepts while the server is down. Runs on the standby's main
+//! thread.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -45,8 +46,8 @@ impl StandbyConnections {
         while self.tasks.try_join_next().is_some() {}
     }
 
-    /// Closes each connection after its next response. After `delay`, also closes the idle ones and ends the watches.
-    /// Returns when the other streams, such as logs, have ended by themselves.
+    /// Closes each connection after its next response. After `delay`, also closes the idle ones and ends the
+    /// watches. Returns when the other streams, such as logs, have ended by themselves.
     pub(crate) async fn finish(mut self, delay: Duration) {
         self.listening.send_modify(|listening| listening.is_ending = true);
         tokio::time::sleep(delay).await;

@@ -27,8 +27,8 @@ use crate::util::lock;
 /// How long a request waits for its pod. The kubelet can start a pod before this server has received it.
 const NEW_POD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// When a client should send a token again that may work later. client-go tries ten times, which outlasts the 45 s in
-/// which this server finds a silent connection.
+/// When a client should send a token again that may work later. client-go tries ten times, which outlasts the
+/// 45 s in which this server finds a silent connection.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// For how long a connection can send the same token without a new check of its signature.
@@ -166,7 +166,8 @@ impl<'a> TlsSession<'a> {
         failure: &Unidentified,
     ) -> Response<Body> {
         let Unidentified { status, claimed } = failure;
-        // As at the API server, everyone may ask for the health and the version, but not with an invalid token.
+        // As at the API server, everyone may ask for the health and the version, but not with an invalid
+        // token.
         let is_invalid = has_token && status.code == 401;
         if !is_invalid && let Some(response) = self.api.answer_public(request) {
             return response;
@@ -214,7 +215,8 @@ impl<'a> TlsSession<'a> {
         Ok(caller.clone())
     }
 
-    /// Returns the peer to which the token of a request belongs, and the verified token if it is that of a pod.
+    /// Returns the peer to which the token of a request belongs, and the verified token if it is that of a
+    /// pod.
     async fn peer<'t>(
         &self,
         bearer: Option<&'t str>,
@@ -315,7 +317,8 @@ impl<'a> TlsSession<'a> {
         Ok(())
     }
 
-    /// Whether the token names a pod with the label, or one that may still arrive. Clients give up after 401 and 503.
+    /// Whether the token names a pod with the label, or one that may still arrive. Clients give up after 401
+    /// and 503.
     fn may_be_of_agent(&self, token: &ServiceAccountToken<'_>) -> bool {
         let Some(agents) = self.agents else { return false };
         let pods = self.api.service.store.load();
@@ -339,7 +342,8 @@ impl From<TokenError> for KubernetesStatus {
         let message = error.to_string();
         match error {
             TokenError::Invalid(_) => Self::unauthorized(message),
-            // Without a time for the next attempt, kubectl shows the reason at once instead of retrying for minutes.
+            // Without a time for the next attempt, kubectl shows the reason at once instead of retrying for
+            // minutes.
             TokenError::Undecided(_) => Self::unavailable(message),
         }
     }

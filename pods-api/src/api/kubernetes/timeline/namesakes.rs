@@ -13,8 +13,8 @@ use crate::wire::varint::{last_field, values_of};
 pub(super) struct Namesakes(BTreeMap<PodKey, Vec<Arc<Record>>>);
 
 impl Namesakes {
-    /// Applies a change of a pod named `key`. `shown` is the pod that clients see under this name. Returns the one that
-    /// they see next.
+    /// Applies a change of a pod named `key`. `shown` is the pod that clients see under this name. Returns
+    /// the one that they see next.
     pub(super) fn apply(
         &mut self,
         key: &PodKey,
@@ -49,8 +49,8 @@ impl Namesakes {
     }
 }
 
-/// Prefers a pod that does not terminate, and then the one that was created later. The order of arrival is not enough:
-/// after a restart, or from a source that is behind, the older pod can come last.
+/// Prefers a pod that does not terminate, and then the one that was created later. The order of arrival is
+/// not enough: after a restart, or from a source that is behind, the older pod can come last.
 fn rank(record: &Record) -> (bool, Option<i64>) {
     let view = record.view();
     let created = values_of(view.metadata, META_CREATION_TIMESTAMP).last();

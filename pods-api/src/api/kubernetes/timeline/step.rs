@@ -24,12 +24,12 @@ pub(crate) struct PodKey {
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(crate) revision: Revision,
-    /// The pod before the event. Has the revision of the event, because clients that no longer see the pod get this
-    /// state in a DELETED event.
+    /// The pod before the event. Has the revision of the event, because clients that no longer see the pod
+    /// get this state in a DELETED event.
     pub(crate) old: Option<Arc<ServedPod>>,
     pub(crate) new: Option<Arc<ServedPod>>,
-    /// Pods that were added together share one map. So unless this is the newest step, the map can have pods of later
-    /// revisions, which [`Step::pods_after`] leaves out.
+    /// Pods that were added together share one map. So unless this is the newest step, the map can have pods
+    /// of later revisions, which [`Step::pods_after`] leaves out.
     pub(crate) pods: PodsByName,
 }
 
@@ -65,8 +65,8 @@ impl Step {
         self.old.as_ref().map_or(0, |pod| pod.record.held_bytes())
     }
 
-    /// Returns the event for a client that sees only selected pods and these fields: its kind, and the pod's newest
-    /// state that the client sees. `None` if the client sees no difference.
+    /// Returns the event for a client that sees only selected pods and these fields: its kind, and the pod's
+    /// newest state that the client sees. `None` if the client sees no difference.
     pub(crate) fn event(
         &self,
         is_selected: impl Fn(&Record) -> bool,

@@ -9,9 +9,9 @@ use super::namesakes::Namesakes;
 use super::step::{PodKey, PodsByName, Step};
 use crate::pod::{ChangeKind, PodChange, Record, Revision};
 
-/// The limits of the timeline. The history in `watch` has the same limits, so that both keep the same pods. The bytes
-/// count encoded pods that have been replaced. If a client has asked for their JSON, it takes about twice as much
-/// again.
+/// The limits of the timeline. The history in `watch` has the same limits, so that both keep the same pods.
+/// The bytes count encoded pods that have been replaced. If a client has asked for their JSON, it takes about
+/// twice as much again.
 const MAX_STEPS: usize = 4096;
 pub(super) const MAX_REPLACED_BYTES: usize = 8 << 20;
 
@@ -72,9 +72,11 @@ impl Steps {
         if index == 0 || revision > self.newest().revision { Err(NotInHistory(revision)) } else { Ok(index) }
     }
 
-    /// Appends the steps of the first changes, as long as they add pods with new names. Returns the other changes.
+    /// Appends the steps of the first changes, as long as they add pods with new names. Returns the other
+    /// changes.
     ///
-    /// These steps share one map. The first list of a source would otherwise leave a version of it for each pod.
+    /// These steps share one map. The first list of a source would otherwise leave a version of it for each
+    /// pod.
     pub(super) fn apply_additions<'a>(&mut self, changes: &'a [Arc<PodChange>]) -> &'a [Arc<PodChange>] {
         let mut pods = self.newest().pods.clone();
         let mut added = Vec::new();
@@ -95,8 +97,8 @@ impl Steps {
         others
     }
 
-    /// Appends the steps of a change. There is none if clients see another pod of that name, and two if they see
-    /// another pod than before.
+    /// Appends the steps of a change. There is none if clients see another pod of that name, and two if they
+    /// see another pod than before.
     pub(super) fn apply(&mut self, change: &PodChange, namesakes: &mut Namesakes) {
         let record = change.record();
         let key = PodKey::of(record);

@@ -1,5 +1,5 @@
-//! The tokens that the API server has accepted. They are saved, so that agents can connect after a restart of this
-//! server, even while the API server is away.
+//! The tokens that the API server has accepted. They are saved, so that agents can connect after a restart of
+//! this server, even while the API server is away.
 //!
 //! A pod gets a new token every hour, but each one is valid for a year. So new tokens evict old ones.
 
@@ -40,7 +40,8 @@ struct AcceptedToken {
 }
 
 impl AcceptedTokens {
-    /// Reads the tokens that an earlier process has saved. If the file is damaged, each token is verified again.
+    /// Reads the tokens that an earlier process has saved. If the file is damaged, each token is verified
+    /// again.
     pub(super) fn read(state_directory: &Path) -> Self {
         let accepted = Self { tokens: Mutex::default(), file: BackgroundFile::new(state_directory, FILE) };
         accepted.restore();

@@ -1,7 +1,7 @@
 //! Verifies tokens with the saved keys of the cluster, or asks the API server.
 //!
-//! Only a service account may read the keys. A server that uses the credentials of the kubelet asks the API server once
-//! about each token. All of this runs on the thread that serves the Kubernetes API.
+//! Only a service account may read the keys. A server that uses the credentials of the kubelet asks the API
+//! server once about each token. All of this runs on the thread that serves the Kubernetes API.
 
 use std::io::{self, Write as _};
 use std::net::IpAddr;
@@ -84,7 +84,8 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Reads the keys and the host token that an earlier process has saved. Creates the host token if there is none.
+    /// Reads the keys and the host token that an earlier process has saved. Creates the host token if there
+    /// is none.
     ///
     /// # Errors
     /// The kernel has no random numbers for the host token.
@@ -116,7 +117,8 @@ impl Authenticator {
         self.accepted.restore();
     }
 
-    /// The token with which the user of this server identifies itself. Only this user can read the file of the token.
+    /// The token with which the user of this server identifies itself. Only this user can read the file of
+    /// the token.
     pub fn host_token(&self) -> &str {
         &self.host_token
     }
@@ -199,7 +201,8 @@ impl Authenticator {
 
     /// Verifies that the cluster has issued this token. `address` is the address of the sender.
     ///
-    /// Saves the answer of the API server only if `is_pod_on_node`, so that pods of other nodes cannot evict tokens.
+    /// Saves the answer of the API server only if `is_pod_on_node`, so that pods of other nodes cannot evict
+    /// tokens.
     ///
     /// # Errors
     /// The cluster has not issued the token, or only the API server can verify it and does not respond.
@@ -239,8 +242,8 @@ impl Authenticator {
         }
     }
 
-    /// Replaces the keys and drops the accepted tokens whenever the node has another Node object, also since the last server ran.
-    /// After `kubeadm reset`, that belongs to another cluster. Never returns.
+    /// Replaces the keys and drops the accepted tokens whenever the node has another Node object, also since
+    /// the last server ran. After `kubeadm reset`, that belongs to another cluster. Never returns.
     pub(crate) async fn follow_cluster(&self, mut facts: watch::Receiver<ClusterFacts>) {
         let file = BackgroundFile::new(&self.state_directory, NODE);
         let mut known = self.saved_node(&file);
@@ -285,9 +288,9 @@ impl Authenticator {
         self.missing_rights.clone()
     }
 
-    /// Asks whether the server may create TokenReviews: immediately, and again every hour, or every minute while it may
-    /// not. A server that has the keys needs the right only when the cluster changes them, which can be months after
-    /// its installation. Never returns.
+    /// Asks whether the server may create TokenReviews: immediately, and again every hour, or every minute
+    /// while it may not. A server that has the keys needs the right only when the cluster changes them, which
+    /// can be months after its installation. Never returns.
     pub(crate) async fn keep_rights_current(&self) {
         loop {
             let is_allowed = self.check_right_to_review().await;
@@ -295,7 +298,8 @@ impl Authenticator {
         }
     }
 
-    /// Asks whether the server may create TokenReviews. Every user may ask this. `None` if there is no answer.
+    /// Asks whether the server may create TokenReviews. Every user may ask this. `None` if there is no
+    /// answer.
     pub(super) async fn check_right_to_review(&self) -> Option<bool> {
         let resource_attributes = Some(ResourceAttributes {
             verb: Some("create".to_owned()),
@@ -315,7 +319,8 @@ impl Authenticator {
         Some(is_allowed)
     }
 
-    /// Reads the keys from the API server, unless it was asked less than a minute ago. Returns `false` if this failed.
+    /// Reads the keys from the API server, unless it was asked less than a minute ago. Returns `false` if
+    /// this failed.
     async fn refresh_keys(&self) -> bool {
         let mut requested = self.keys_requested.lock().await;
         if requested.is_some_and(|requested| requested.elapsed() < KEYS_INTERVAL) {
@@ -339,7 +344,8 @@ impl Authenticator {
 
     /// Requests the keys. Returns `None` if the server's credentials are not those of a service account.
     ///
-    /// No request returns the issuer and the audience of the API server, so this reads them in the server's own token.
+    /// No request returns the issuer and the audience of the API server, so this reads them in the server's
+    /// own token.
     async fn request_keys(&self) -> Result<Option<ClusterKeys>, String> {
         let api_server = self.connect().await?;
         let Some(origin) = api_server.token.as_deref().and_then(TokenOrigin::of) else { return Ok(None) };
@@ -364,7 +370,8 @@ impl Authenticator {
             return Err(TokenError::Invalid(format!("the API server rejects the token: {reason}")));
         }
 
-        // Tokens of other issuers can claim any pod. The API server sets this field only for tokens that it has issued.
+        // Tokens of other issuers can claim any pod. The API server sets this field only for tokens that it
+        // has issued.
         let pods = status.user.and_then(|user| user.extra?.remove("authentication.kubernetes.io/pod-uid"));
         if pods.is_some_and(|pods| pods == [token.pod.as_str()]) {
             Ok(())
@@ -417,7 +424,8 @@ impl std::fmt::Debug for Authenticator {
     }
 }
 
-/// The error for a token that the keys cannot verify because of `doubt`, and the API server not because of `reason`.
+/// The error for a token that the keys cannot verify because of `doubt`, and the API server not because of
+/// `reason`.
 fn undecided(doubt: &str, reason: &str) -> TokenError {
     TokenError::Undecided(format!("cannot verify the token: {doubt}, and {reason}; try again later"))
 }

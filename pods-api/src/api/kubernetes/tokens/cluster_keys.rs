@@ -1,8 +1,8 @@
 //! The public keys of the cluster, which verify service account tokens without the API server.
 //!
-//! ring verifies the signatures, as it does for rustls. A crate for JWT would bring a second implementation of the same
-//! algorithms, and `jsonwebtoken` cannot read an expiry while `serde_json` keeps the precision of numbers. The name of
-//! the algorithm comes from the key, never from the token.
+//! ring verifies the signatures, as it does for rustls. A crate for JWT would bring a second implementation
+//! of the same algorithms, and `jsonwebtoken` cannot read an expiry while `serde_json` keeps the precision of
+//! numbers. The name of the algorithm comes from the key, never from the token.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,7 +17,8 @@ use super::token::{ServiceAccountToken, TokenError, TokenOrigin};
 /// The keys, and what the API server writes into tokens for itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterKeys {
-    /// The issuer and the audiences of tokens for the API server. A token for another audience gives no rights here.
+    /// The issuer and the audiences of tokens for the API server. A token for another audience gives no
+    /// rights here.
     pub(super) origin: TokenOrigin,
     pub(super) keys: Vec<PublicKey>,
 }
@@ -46,8 +47,8 @@ impl ClusterKeys {
     /// Verifies the signature, the issuer and the audience of a token.
     ///
     /// # Errors
-    /// [`TokenError::Invalid`] if the signature is wrong, and [`TokenError::Undecided`] if only the API server can verify
-    /// the token.
+    /// [`TokenError::Invalid`] if the signature is wrong, and [`TokenError::Undecided`] if only the API
+    /// server can verify the token.
     pub(super) fn verify(&self, token: &ServiceAccountToken<'_>) -> Result<(), TokenError> {
         let undecided = |reason| Err(TokenError::Undecided(reason));
         let Some(key) = self.keys.iter().find(|key| key.kid == token.key_id) else {

@@ -1,8 +1,9 @@
-//! Limits how often the API server is asked about tokens, so that one client cannot use up the questions of others.
+//! Limits how often the API server is asked about tokens, so that one client cannot use up the questions of
+//! others.
 //!
-//! Pods in the host's network have the same address. So each pod of this node that a token names has a limit of its
-//! own at an address, and a token that the API server has rejected no longer counts for its pod. Requests that send the
-//! same token at the same time share one question.
+//! Pods in the host's network have the same address. So each pod of this node that a token names has a limit
+//! of its own at an address, and a token that the API server has rejected no longer counts for its pod.
+//! Requests that send the same token at the same time share one question.
 //!
 //! Only the thread `http` uses this, and it holds no lock while it waits.
 
@@ -46,8 +47,9 @@ impl Default for Reviews {
 }
 
 impl Reviews {
-    /// Decides about a token by `review`, which asks the API server. `pod` is the pod that the token names, if it is on
-    /// this node. Beyond the sender's limit, returns the last rejection of the token, or else `limited`.
+    /// Decides about a token by `review`, which asks the API server. `pod` is the pod that the token names,
+    /// if it is on this node. Beyond the sender's limit, returns the last rejection of the token, or else
+    /// `limited`.
     pub(super) async fn decide(
         &self,
         token: &str,

@@ -9,8 +9,8 @@ pub(super) enum Right {
     ReadKeys,
 }
 
-/// Whether each [`Right`] is missing. The thread `http` writes it, and the threads that report the status read it. The
-/// values are independent of other memory, so all accesses are relaxed.
+/// Whether each [`Right`] is missing. The thread `http` writes it, and the threads that report the status
+/// read it. The values are independent of other memory, so all accesses are relaxed.
 #[derive(Debug, Default)]
 pub(crate) struct MissingRights([AtomicBool; Right::ALL.len()]);
 

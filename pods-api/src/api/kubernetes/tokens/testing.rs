@@ -1,4 +1,5 @@
-//! A cluster for tests. It issues service account tokens, and its API server publishes the keys and reviews tokens.
+//! A cluster for tests. It issues service account tokens, and its API server publishes the keys and reviews
+//! tokens.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};

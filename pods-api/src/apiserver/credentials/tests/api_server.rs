@@ -100,8 +100,8 @@ impl Drop for ApiServer {
     }
 }
 
-/// Responds with the number of the connection, the common name of the client certificate and the token. Rejects the
-/// token `revoked`.
+/// Responds with the number of the connection, the common name of the client certificate and the token.
+/// Rejects the token `revoked`.
 async fn respond(stream: TlsStream<TcpStream>, connection: u32) -> io::Result<()> {
     let user = match stream.get_ref().1.peer_certificates() {
         Some([certificate, ..]) => {

@@ -1,9 +1,9 @@
 //! Decodes field blocks (RFC 7541 sections 3 and 6).
 //!
-//! The decoder of h2 is not public. loona-hpack 0.4.3 builds its Huffman table again for each string, so a small
-//! request could block a worker. httlib-hpack 0.1.3 panics on some invalid blocks, and accepts others. This decoder
-//! also validates a field only once, when it enters the dynamic table, and reports whether a block changed that table.
-//! If not, the connection does not decode the same bytes again.
+//! The decoder of h2 is not public. loona-hpack 0.4.3 builds its Huffman table again for each string, so a
+//! small request could block a worker. httlib-hpack 0.1.3 panics on some invalid blocks, and accepts others.
+//! This decoder also validates a field only once, when it enters the dynamic table, and reports whether a
+//! block changed that table. If not, the connection does not decode the same bytes again.
 
 use super::table::{DynamicTable, STATIC};
 use super::{DEFAULT_TABLE_SIZE, HpackError, huffman, integer};
@@ -13,8 +13,8 @@ const KEPT_BUFFER: usize = 4096;
 
 /// Receives the fields of a block, in order.
 pub trait FieldSink {
-    /// The result of examining a field. The decoder stores it with the table entry. So a field that the encoder sends
-    /// by its index is not examined again.
+    /// The result of examining a field. The decoder stores it with the table entry. So a field that the
+    /// encoder sends by its index is not examined again.
     type Mark: Copy;
 
     /// Examines a field that is not in a table yet.
@@ -32,7 +32,8 @@ pub struct Decoder<M> {
     static_marks: [Option<M>; STATIC.len()],
     /// The largest size of the dynamic table that the encoder may choose.
     limit: usize,
-    /// Whether the next block must begin with a size update, because the limit is now below the size of the table.
+    /// Whether the next block must begin with a size update, because the limit is now below the size of the
+    /// table.
     must_shrink: bool,
     /// Counts the changes of the table.
     generation: u64,
@@ -58,8 +59,8 @@ enum LiteralName<'a> {
 }
 
 impl<M: Copy> Decoder<M> {
-    /// Creates a decoder whose dynamic table may have `limit` bytes. The default size is always allowed, because the
-    /// encoder may use it until it has received the SETTINGS.
+    /// Creates a decoder whose dynamic table may have `limit` bytes. The default size is always allowed,
+    /// because the encoder may use it until it has received the SETTINGS.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         Self {
@@ -80,8 +81,8 @@ impl<M: Copy> Decoder<M> {
         self.must_shrink = self.table.max_size() > limit;
     }
 
-    /// Returns a number that changes whenever the dynamic table changes. Until then, the same block encodes the same
-    /// fields.
+    /// Returns a number that changes whenever the dynamic table changes. Until then, the same block encodes
+    /// the same fields.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
@@ -122,8 +123,8 @@ impl<M: Copy> Decoder<M> {
         Ok(())
     }
 
-    /// Applies the size updates at the beginning of a block. There can be two: the smallest size since the last block,
-    /// and the current one (section 4.2). Returns the bytes after them.
+    /// Applies the size updates at the beginning of a block. There can be two: the smallest size since the
+    /// last block, and the current one (section 4.2). Returns the bytes after them.
     fn size_updates<'a>(&mut self, mut input: &'a [u8]) -> Result<&'a [u8], HpackError> {
         let mut updates = 0;
         while let Some(&first) = input.first()
@@ -218,7 +219,8 @@ fn literal_name<'s, 'a: 's>(
     Ok((name, after_index))
 }
 
-/// Reads a string (section 5.2). Returns it and the bytes after it. Decodes a Huffman-coded string into `buffer`.
+/// Reads a string (section 5.2). Returns it and the bytes after it. Decodes a Huffman-coded string into
+/// `buffer`.
 fn string<'s, 'a: 's>(input: &'a [u8], buffer: &'s mut Vec<u8>) -> Result<(&'s [u8], &'a [u8]), HpackError> {
     let is_huffman = input.first().is_some_and(|first| first & 0x80 != 0);
     let (length, rest) = integer::decode(input, 7)?;

@@ -1,10 +1,10 @@
-//! Encodes field blocks without a dynamic table. So a block is valid on every connection, and the blocks that are the
-//! same in all responses are encoded only once.
+//! Encodes field blocks without a dynamic table. So a block is valid on every connection, and the blocks that
+//! are the same in all responses are encoded only once.
 
 use super::{integer, table};
 
-/// Encodes one field block. Does not use Huffman coding: on a local socket, it would cost more than the bytes that it
-/// saves.
+/// Encodes one field block. Does not use Huffman coding: on a local socket, it would cost more than the bytes
+/// that it saves.
 #[derive(Debug, Default)]
 pub struct Encoder {
     block: Vec<u8>,

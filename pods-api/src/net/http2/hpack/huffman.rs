@@ -1,7 +1,7 @@
 //! The Huffman code of RFC 7541 appendix B.
 //!
-//! The code is canonical, so the lengths of the codes determine the codes themselves. The compiler computes all other
-//! tables from the lengths.
+//! The code is canonical, so the lengths of the codes determine the codes themselves. The compiler computes
+//! all other tables from the lengths.
 
 use super::HpackError;
 
@@ -35,11 +35,13 @@ const FAST_BITS: u32 = 10;
 struct HuffmanTables {
     /// The codes of all symbols, right-aligned.
     codes: [u32; 257],
-    /// The symbol and the length of its code, by the next [`FAST_BITS`] bits. The length is 0 if the code is longer.
+    /// The symbol and the length of its code, by the next [`FAST_BITS`] bits. The length is 0 if the code is
+    /// longer.
     fast: [(u8, u8); 1 << FAST_BITS],
     /// All symbols, sorted by the length of their codes.
     sorted: [u16; 257],
-    /// By length, the first longer code, left-aligned in 32 bits. All codes below it have at most this length.
+    /// By length, the first longer code, left-aligned in 32 bits. All codes below it have at most this
+    /// length.
     limits: [u32; LONGEST + 1],
     /// By length, the index in `sorted` of the first symbol with this length, minus its code (wrapping).
     offsets: [u32; LONGEST + 1],

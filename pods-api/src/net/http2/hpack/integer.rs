@@ -4,7 +4,8 @@ use super::HpackError;
 
 /// Reads an integer that begins with `prefix_bits` bits of the first byte. Returns it and the bytes after it.
 ///
-/// Accepts at most four bytes after the prefix. They are enough for 2^28, and no valid index or length is larger.
+/// Accepts at most four bytes after the prefix. They are enough for 2^28, and no valid index or length is
+/// larger.
 #[inline]
 pub(super) fn decode(input: &[u8], prefix_bits: u32) -> Result<(usize, &[u8]), HpackError> {
     let (&first, mut rest) = input.split_first().ok_or(HpackError::Truncated)?;

@@ -26,8 +26,8 @@ pub(super) static STATIC: [(&[u8], &[u8]); 61] = [
     (b"www-authenticate", b""),
 ];
 
-/// The dynamic table. One buffer contains all names and values, the oldest first, so that adding an entry rarely needs
-/// an allocation.
+/// The dynamic table. One buffer contains all names and values, the oldest first, so that adding an entry
+/// rarely needs an allocation.
 #[derive(Debug)]
 pub(super) struct DynamicTable<M> {
     bytes: Vec<u8>,
@@ -79,7 +79,8 @@ impl<M: Copy> DynamicTable<M> {
         Some((name, value, entry.mark))
     }
 
-    /// Adds an entry. If it is larger than the table, only evicts all others, which is not an error (section 4.4).
+    /// Adds an entry. If it is larger than the table, only evicts all others, which is not an error (section
+    /// 4.4).
     pub(super) fn insert(&mut self, name: &[u8], value: &[u8], mark: M) {
         if self.make_room(name.len(), value.len()) {
             self.bytes.extend_from_slice(name);
@@ -127,8 +128,8 @@ impl<M: Copy> DynamicTable<M> {
         }
     }
 
-    /// Removes the bytes of evicted entries from the buffer when they are as many as the table can have. So the buffer
-    /// has at most twice the size of the table, and each byte is moved about once.
+    /// Removes the bytes of evicted entries from the buffer when they are as many as the table can have. So
+    /// the buffer has at most twice the size of the table, and each byte is moved about once.
     fn close_gap(&mut self) {
         let Some(oldest) = self.entries.back() else { return };
         let gap = oldest.start as usize;

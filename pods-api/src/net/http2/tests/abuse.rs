@@ -11,7 +11,8 @@ use super::super::{ConnectionEvent, ErrorCode, FieldBlock, Http2Config};
 /// Creates the frames for one step of a flood.
 type Frames = fn(u32) -> Vec<u8>;
 
-/// Sends the frames of up to `times` steps, until the connection closes. Returns the number of steps before that.
+/// Sends the frames of up to `times` steps, until the connection closes. Returns the number of steps before
+/// that.
 fn flood(client: &mut Client, times: u32, pause: Duration, mut nth: impl FnMut(u32) -> Vec<u8>) -> u32 {
     for count in 0..times {
         client.pass(pause);

@@ -1,5 +1,5 @@
-//! Invalid frames: the error code of each, and whether it closes the stream or the connection (RFC 9113 sections 5 and
-//! 6).
+//! Invalid frames: the error code of each, and whether it closes the stream or the connection (RFC 9113
+//! sections 5 and 6).
 
 use super::super::frame::{FrameKind, PREFACE, flag};
 use super::super::settings::{ENABLE_PUSH, MAX_FRAME_SIZE};
@@ -14,8 +14,8 @@ const FRAME_SIZE_ERROR: ErrorCode = ErrorCode::FRAME_SIZE_ERROR;
 const FLOW_CONTROL_ERROR: ErrorCode = ErrorCode::FLOW_CONTROL_ERROR;
 const STREAM_CLOSED: ErrorCode = ErrorCode::STREAM_CLOSED;
 
-/// Each frame is sent on a new connection. Stream 1 is open, 3 is half-closed (remote), 5 was closed by END_STREAM on
-/// both sides, and 7 is idle.
+/// Each frame is sent on a new connection. Stream 1 is open, 3 is half-closed (remote), 5 was closed by
+/// END_STREAM on both sides, and 7 is idle.
 #[test]
 fn connection_errors() {
     let priority_block = [&[0, 0, 0, 0, 16][..], &block(testing::REQUEST)].concat();

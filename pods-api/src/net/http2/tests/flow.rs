@@ -250,7 +250,8 @@ fn consumed_bytes_are_returned_in_few_updates() {
             }
         }
     }
-    // A WINDOW_UPDATE follows when half of a window is consumed: 512 KiB of the connection's, 32 KiB of the stream's.
+    // A WINDOW_UPDATE follows when half of a window is consumed: 512 KiB of the connection's, 32 KiB of the
+    // stream's.
     assert_eq!(updates, (6, 66));
 }
 

@@ -15,11 +15,13 @@ use crate::net::transport::Outgoing;
 
 const GATHER_BUDGET: usize = 32 << 10;
 
-/// A server with three kinds of paths: `/echo` returns the body, `/<n>` returns n bytes, `/hang` never responds.
+/// A server with three kinds of paths: `/echo` returns the body, `/<n>` returns n bytes, `/hang` never
+/// responds.
 struct Server {
     connection: Connection,
     echoing: Vec<(StreamId, Vec<u8>)>,
-    /// The streams that have more to send, and how many bytes. The next part follows when the stream is writable.
+    /// The streams that have more to send, and how many bytes. The next part follows when the stream is
+    /// writable.
     feeding: Vec<(StreamId, usize)>,
     resets: Vec<ErrorCode>,
 }

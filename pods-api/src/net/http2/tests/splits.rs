@@ -118,8 +118,9 @@ fn bytes_of(steps: &[Step]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the events and the output of a connection that receives `parts` one after the other. Its owner answers each
-/// complete request. Gathers only once, at the end, because earlier output would depend on the parts.
+/// Returns the events and the output of a connection that receives `parts` one after the other. Its owner
+/// answers each complete request. Gathers only once, at the end, because earlier output would depend on the
+/// parts.
 fn run<'a>(parts: impl Iterator<Item = &'a [u8]>) -> (Vec<String>, Vec<u8>) {
     let mut client = Client::silent(Http2Config::default());
     let mut events = Vec::new();

@@ -25,8 +25,8 @@ impl FromStr for SocketGroup {
 }
 
 impl SocketGroup {
-    /// Finds the group's ID. Reads only /etc/group, because a static binary cannot use the name services of the C
-    /// library.
+    /// Finds the group's ID. Reads only /etc/group, because a static binary cannot use the name services of
+    /// the C library.
     ///
     /// # Errors
     /// /etc/group does not have the name, or cannot be read.

@@ -1,7 +1,7 @@
 //! Passes a listening socket on to the next server, and continues with that of the previous one.
 //!
-//! A socket does not show which file leads to it. So it travels with a name that identifies the file. No other file can
-//! get that inode number while the socket exists.
+//! A socket does not show which file leads to it. So it travels with a name that identifies the file. No
+//! other file can get that inode number while the socket exists.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;

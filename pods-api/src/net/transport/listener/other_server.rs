@@ -47,8 +47,8 @@ impl OtherServer {
         let Some(path) = SocketPath::find(path)? else { return Ok(Self::None) };
         Ok(match examine(&path, Duration::ZERO)? {
             SocketState::Missing | SocketState::EmptyDirectory => Self::None,
-            // A lock file shows that the socket is from a pods-api that was killed. Other servers create none, and a
-            // pods-api that stops removes both files.
+            // A lock file shows that the socket is from a pods-api that was killed. Other servers create
+            // none, and a pods-api that stops removes both files.
             SocketState::Stale(_) if path.stat(&path.lock_name())?.is_some() => Self::None,
             SocketState::Stale(_) => Self::Stopped,
             SocketState::Served(owner) => Self::Running(owner),
@@ -63,8 +63,8 @@ pub struct SocketOwner {
     pub pid: Option<u32>,
     /// Its executable, or its name if the executable cannot be read.
     pub executable: Option<PathBuf>,
-    /// Whether its root directory is not that of this server, because one of them runs in a container. Its executable
-    /// is a path there.
+    /// Whether its root directory is not that of this server, because one of them runs in a container. Its
+    /// executable is a path there.
     pub has_other_root: bool,
 }
 
@@ -83,9 +83,9 @@ impl fmt::Display for SocketOwner {
 
 /// Finds out whether a server listens at a path, by connecting to it.
 ///
-/// A server that has just bound its socket refuses connections until it listens. So a socket is stale only if it
-/// refuses two connections, the second one after `stale_after`. If that is zero, the socket of a server that is
-/// starting can seem stale.
+/// A server that has just bound its socket refuses connections until it listens. So a socket is stale only if
+/// it refuses two connections, the second one after `stale_after`. If that is zero, the socket of a server
+/// that is starting can seem stale.
 pub(super) fn examine(path: &SocketPath, stale_after: Duration) -> Result<SocketState, BindError> {
     // The socket file that has refused the last connection.
     let mut refused = None;
@@ -93,7 +93,8 @@ pub(super) fn examine(path: &SocketPath, stale_after: Duration) -> Result<Socket
         let Some(found) = path.stat(path.name())? else { return Ok(SocketState::Missing) };
         match found.kind {
             FileType::Socket => {}
-            // Without an extension, the path is more likely that of a directory in which the user wants the socket.
+            // Without an extension, the path is more likely that of a directory in which the user wants the
+            // socket.
             FileType::Directory if path.full().extension().is_some() && path.is_empty_directory() => {
                 return Ok(SocketState::EmptyDirectory);
             }
@@ -116,8 +117,9 @@ pub(super) fn examine(path: &SocketPath, stale_after: Duration) -> Result<Socket
 
 /// Waits while the socket of a killed pods-api still listens.
 ///
-/// The kernel releases the lock when the process ends. It cancels the requests of an `io_uring` only later, and those keep
-/// the socket open. The caller must not hold the lock, because that would block a handover between two other servers.
+/// The kernel releases the lock when the process ends. It cancels the requests of an `io_uring` only later,
+/// and those keep the socket open. The caller must not hold the lock, because that would block a handover
+/// between two other servers.
 pub(super) fn wait_for_killed_server(path: &SocketPath) {
     let deadline = Instant::now() + CLOSE_TIMEOUT;
     while StartLock::is_abandoned(path)

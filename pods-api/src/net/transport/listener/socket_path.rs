@@ -1,7 +1,8 @@
 //! The socket's path, and the file operations of a listener.
 //!
-//! The listener opens the socket's directory once, and all operations use this open directory. Neither the directory
-//! nor the socket may be a symbolic link. Directories further up may be links, as /var/lib/kubelet is on many nodes.
+//! The listener opens the socket's directory once, and all operations use this open directory. Neither the
+//! directory nor the socket may be a symbolic link. Directories further up may be links, as /var/lib/kubelet
+//! is on many nodes.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -20,8 +21,8 @@ use super::error::SET_GROUP;
 /// The size of the path in a UNIX socket address, with the final NUL (unix(7)).
 pub(super) const SUN_PATH_BYTES: usize = 108;
 
-/// The size of the longest file name. [`SocketPath::address`] must fit into a socket address, also with the temporary
-/// name and a descriptor of seven digits.
+/// The size of the longest file name. [`SocketPath::address`] must fit into a socket address, also with the
+/// temporary name and a descriptor of seven digits.
 const NAME_BYTES: usize = SUN_PATH_BYTES - 1 - "/proc/self/fd/1234567/..new".len();
 
 /// The mode of a new directory.
@@ -66,8 +67,8 @@ pub(super) struct SocketPath {
 }
 
 impl SocketPath {
-    /// Opens the directory of `path`. Creates it if it is missing. If every user may connect to the socket, every user
-    /// may also search the new directory.
+    /// Opens the directory of `path`. Creates it if it is missing. If every user may connect to the socket,
+    /// every user may also search the new directory.
     pub(super) fn open(path: &Path, group: Option<Gid>, socket_mode: u32) -> Result<Self, BindError> {
         if let Some(found) = Self::find(path)? {
             found.warn_if_closed(group, socket_mode);
@@ -161,8 +162,8 @@ impl SocketPath {
         self.path.as_os_str().len() >= SUN_PATH_BYTES
     }
 
-    /// Creates the socket address of a file in the directory. The address refers to the directory by its descriptor. So
-    /// the directory's path can have any length, and replacing the directory has no effect.
+    /// Creates the socket address of a file in the directory. The address refers to the directory by its
+    /// descriptor. So the directory's path can have any length, and replacing the directory has no effect.
     pub(super) fn address(&self, name: &OsStr) -> Result<SocketAddrUnix, BindError> {
         let mut path = format!("/proc/self/fd/{}/", self.directory.as_raw_fd()).into_bytes();
         path.extend_from_slice(name.as_bytes());
@@ -297,8 +298,8 @@ fn open_directory(path: &Path) -> Result<Option<OwnedFd>, BindError> {
     }
 }
 
-/// Creates a directory, and missing ones above it. The directory never has more permissions than `mode`: until
-/// `fchmod`, it has those that the umask leaves.
+/// Creates a directory, and missing ones above it. The directory never has more permissions than `mode`:
+/// until `fchmod`, it has those that the umask leaves.
 fn make_directory(path: &Path, group: Option<Gid>, mode: Mode) -> Result<(), BindError> {
     let failed = |action, cause| BindError::io(action, path, cause);
     if let Some(above) = path.parent()

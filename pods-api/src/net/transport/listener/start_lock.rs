@@ -16,8 +16,8 @@ use super::socket_path::{FileId, SocketPath, file_id};
 /// How long to wait for the lock. Another server holds it for a short time when it starts or ends.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The lock of a socket path. A server holds it from before it binds the socket until it has removed it. When a process
-/// ends, the kernel releases the lock, and only the file remains.
+/// The lock of a socket path. A server holds it from before it binds the socket until it has removed it. When
+/// a process ends, the kernel releases the lock, and only the file remains.
 #[derive(Debug)]
 pub(super) struct StartLock {
     path: SocketPath,
@@ -82,8 +82,8 @@ impl StartLock {
         let lock =
             Self { path: path.clone(), id: file_id(&status), file, keeps_files: AtomicBool::new(false) };
 
-        // A server that ends removes the file before it releases the lock. A lock on a removed file excludes no other
-        // server, because the next one creates a new file.
+        // A server that ends removes the file before it releases the lock. A lock on a removed file excludes
+        // no other server, because the next one creates a new file.
         if !lock.is_in_place()? {
             return Ok(None);
         }

@@ -27,8 +27,8 @@ impl Contest {
         clients
     }
 
-    /// Runs `prepare` while the worker cannot send the other caller's request, and so waits as soon as it serves the
-    /// greedy caller. Everything that `prepare` does is then there at once.
+    /// Runs `prepare` while the worker cannot send the other caller's request, and so waits as soon as it
+    /// serves the greedy caller. Everything that `prepare` does is then there at once.
     fn prepare<T>(&self, prepare: impl FnOnce() -> T) -> T {
         let mut asker = self.server.world.asker.lock().unwrap();
         asker.get_or_insert_with(|| Asker { client: self.other.try_clone().unwrap(), asked_at: None });

@@ -78,7 +78,8 @@ struct World {
     stalls: AtomicUsize,
 }
 
-/// A client whose requests the worker itself sends, so that the test does not depend on the speed of another thread.
+/// A client whose requests the worker itself sends, so that the test does not depend on the speed of another
+/// thread.
 struct Asker {
     client: UnixStream,
     /// The work that was done when the open request was sent. `None` if there is none.
@@ -94,7 +95,8 @@ impl World {
         }
     }
 
-    /// Sends the asker's request, unless one is open. The worker calls this while it works for a greedy caller.
+    /// Sends the asker's request, unless one is open. The worker calls this while it works for a greedy
+    /// caller.
     fn ask(&self) {
         if let Some(asker) = &mut *self.asker.lock().unwrap()
             && asker.asked_at.is_none()
@@ -183,8 +185,8 @@ fn assert_pattern(bytes: &[u8], from: usize) {
     }
 }
 
-/// The bytes that the server sends from a position on. The period is a prime, so that the test notices shifted or
-/// repeated pieces.
+/// The bytes that the server sends from a position on. The period is a prime, so that the test notices
+/// shifted or repeated pieces.
 fn pattern(from: usize, length: usize) -> Bytes {
     static PATTERN: LazyLock<Bytes> =
         LazyLock::new(|| (0..PERIOD + (12 << 20)).map(|position| (position % PERIOD) as u8).collect());

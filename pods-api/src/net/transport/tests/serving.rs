@@ -123,7 +123,8 @@ over_both_drivers! {
         let send_stall = Duration::from_secs(1);
         let server = Server::with(ReactorConfig { transport, send_stall, ..ReactorConfig::default() });
         let mut slow = server.connect();
-        // The times of the last reads, which take 512 KiB together. The server notices progress every 400 KiB.
+        // The times of the last reads, which take 512 KiB together. The server notices progress every 400
+        // KiB.
         let mut reads = VecDeque::from([Instant::now(); 16]);
         command(&mut slow, SEND, 8 << 20);
         let mut stopped = server.connect();
@@ -207,8 +208,8 @@ over_both_drivers! {
             }
             sent() - start
         };
-        // The bytes that stalled connections have taken. The first ones have a large buffer, the last ones a small one.
-        // The kernel can limit the size.
+        // The bytes that stalled connections have taken. The first ones have a large buffer, the last ones a
+        // small one. The kernel can limit the size.
         let (probe, _) = UnixStream::pair().unwrap();
         rustix::net::sockopt::set_socket_send_buffer_size(&probe, 1 << 20).unwrap();
         let huge_bytes = rustix::net::sockopt::socket_send_buffer_size(&probe).unwrap() as u64;

@@ -33,7 +33,8 @@ over_both_drivers! {
         assert_eq!(server.total(|counters| counters.completion_overflows), 0);
     }
 
-    // Each value is published after the one before was received, so a single lost notification stops the test.
+    // Each value is published after the one before was received, so a single lost notification stops the
+    // test.
     fn no_notification_is_lost(transport) {
         let server = Server::with(ReactorConfig { transport, workers: 1, ..ReactorConfig::default() });
         let mut client = server.connect();

@@ -32,7 +32,8 @@ pub(crate) fn describe(status: &v1::ContainerStatus) -> String {
     text
 }
 
-/// Describes the statuses of the init, regular and ephemeral containers, separated by `|`. Omits empty groups.
+/// Describes the statuses of the init, regular and ephemeral containers, separated by `|`. Omits empty
+/// groups.
 pub(crate) fn containers(status: &v1::PodStatus) -> String {
     let groups =
         [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses];

@@ -27,7 +27,8 @@ fn image_id_and_times_come_from_the_runtime() {
 
 #[test]
 fn ended_container_without_times_has_those_of_the_kubelet() {
-    // A kubelet 1.37.2 shows 1970-01-01T00:00:00Z for a container that never started. The pod has no start time.
+    // A kubelet 1.37.2 shows 1970-01-01T00:00:00Z for a container that never started. The pod has no start
+    // time.
     let view = view().ready("s").sandbox(|s| s.created_at = None).exited("a", "a0", 1).with(|a| {
         (a.created_at, a.started_at, a.finished_at) = (at(-1), at(-1), super::super::UnixNanos::new(0));
     });

@@ -20,7 +20,8 @@ fn results_of_probes_and_hooks_come_from_the_kubelet_and_are_not_inherited() {
                 scene(readiness(), running()).base(status("Running").running("a", "a0").ready()),
                 "a running a0 r0 ready started",
             ),
-            // The kubelet itself has let a new container inherit readiness: kubernetes issues 141155 and 141473.
+            // The kubelet itself has let a new container inherit readiness: kubernetes issues 141155
+            // and 141473.
             (
                 "the kubelet reported the old container as ready",
                 scene(readiness(), replaced()).base(status("Running").running("a", "a0").ready()),

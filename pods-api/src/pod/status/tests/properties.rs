@@ -8,7 +8,8 @@ use super::super::{RunState, RuntimePod, StatusInputs, derive, entry, v1};
 
 const NAMES: [&str; 4] = ["i", "s", "a", "b"];
 
-/// A container in the runtime: index of its name, attempt, state, exit code, and whether an event reported its exit.
+/// A container in the runtime: index of its name, attempt, state, exit code, and whether an event reported
+/// its exit.
 type RandomContainer = (usize, u32, u8, i32, bool);
 
 fn random_pod(policy: usize, is_deleted: bool, is_probed: bool) -> PodBuilder {
@@ -68,9 +69,9 @@ fn check_well_formed(status: &v1::PodStatus) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// In a sequence of random views of a pod, each status is well formed, restart counts never decrease, a final phase
-    /// stays until another container comes, and Running becomes Pending only if the pod starts over in a new
-    /// sandbox.
+    /// In a sequence of random views of a pod, each status is well formed, restart counts never decrease, a
+    /// final phase stays until another container comes, and Running becomes Pending only if the pod starts
+    /// over in a new sandbox.
     #[test]
     fn status_of_a_changing_pod_is_consistent(
         policy in 0_usize..3,

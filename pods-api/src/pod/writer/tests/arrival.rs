@@ -1,5 +1,5 @@
-//! A static pod reaches the store in four ways: its manifest, the kubelet's list, its mirror in the API server, and its
-//! sandbox in the container runtime. Clients see one pod, whatever comes first.
+//! A static pod reaches the store in four ways: its manifest, the kubelet's list, its mirror in the API
+//! server, and its sandbox in the container runtime. Clients see one pod, whatever comes first.
 
 use std::sync::Mutex;
 
@@ -100,8 +100,8 @@ fn static_pod_is_added_and_deleted_once_in_any_order_of_arrival() {
         let mut fixture = Fixture::new();
         let updates = order.iter().map(|index| arrivals[*index]());
         assert_eq!(fixture.apply(updates), ["ADDED kubelet"], "{order:?}");
-        // The manifest is removed. The pod stays until its containers have stopped, and neither the kubelet's list nor
-        // the mirror brings it back.
+        // The manifest is removed. The pod stays until its containers have stopped, and neither the kubelet's
+        // list nor the mirror brings it back.
         assert_eq!(fixture.apply([empty(SourceId::Manifest)]), [] as [&str; 0], "{order:?}");
         assert_eq!(fixture.apply([sandbox(false)]), ["DELETED kubelet"], "{order:?}");
         let later = [mirror(), listed(), empty(SourceId::Upstream), empty(SourceId::ApiServer)];
@@ -127,7 +127,8 @@ fn manifest_that_the_kubelet_does_not_list_is_not_published() {
     fixture.now.instant += Duration::from_secs(5);
     assert_eq!(fixture.apply([empty(SourceId::ApiServer)]), [] as [&str; 0]);
     assert!(fixture.writer.readiness.is_ready(), "the other pods do not wait for it");
-    // The pod is not published after the kubelet has stopped either. The kubelet may read the manifest when it returns.
+    // The pod is not published after the kubelet has stopped either. The kubelet may read the manifest when
+    // it returns.
     fixture.apply([Update::Disconnected(SourceId::Upstream)]);
     fixture.now.instant += Duration::from_secs(60);
     assert_eq!(fixture.apply([empty(SourceId::ApiServer)]), [] as [&str; 0]);

@@ -216,7 +216,8 @@ fn late_status_of_a_deleted_static_pod_does_not_count_after_it_is_created_again(
     }
 }
 
-/// The runtime has the static pod, but cannot read it. So the pod counts as running, and keeps the reported status.
+/// The runtime has the static pod, but cannot read it. So the pod counts as running, and keeps the reported
+/// status.
 fn unreadable() -> Update {
     Update::Live { pods: vec![("s".into(), link(Arc::default()).wrap(None))] }
 }

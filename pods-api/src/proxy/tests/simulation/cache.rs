@@ -1,4 +1,5 @@
-//! Derives the state of the server's cache from what the API server has seen, so that the checks need not trust the proxy.
+//! Derives the state of the server's cache from what the API server has seen, so that the checks need not
+//! trust the proxy.
 
 use super::*;
 

@@ -107,8 +107,8 @@ fn scattered(random: &mut Rng) -> Vec<(u64, Step)> {
     steps
 }
 
-/// Each fault begins while the one before still lasts, and a pod changes in each. So the cache falls behind, and has no time
-/// to catch up.
+/// Each fault begins while the one before still lasts, and a pod changes in each. So the cache falls behind,
+/// and has no time to catch up.
 fn cascade(random: &mut Rng) -> Vec<(u64, Step)> {
     let (mut steps, mut start) = (Vec::new(), random.u64(5_000..20_000));
     for _ in 0..3 {

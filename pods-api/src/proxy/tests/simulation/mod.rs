@@ -1,7 +1,9 @@
-//! Runs random histories of a cluster on the paused clock. One client runs moved, and as a twin that asks the API server.
+//! Runs random histories of a cluster on the paused clock. One client runs moved, and as a twin that asks the
+//! API server.
 //!
-//! The source, the store, the proxy and the standby are the real ones. The checks are the rules in `proxy/plan`, and
-//! that both clients end with the pods of the API server. `SIMULATION_SEEDS=0..10000` selects other seeds than CI's.
+//! The source, the store, the proxy and the standby are the real ones. The checks are the rules in
+//! `proxy/plan`, and that both clients end with the pods of the API server. `SIMULATION_SEEDS=0..10000`
+//! selects other seeds than CI's.
 
 mod cache;
 mod client;

@@ -126,7 +126,8 @@ impl SimulatedNode {
         }
     }
 
-    /// Sends a request to the process that has the port. `None` if that cannot identify the agent, or there is none.
+    /// Sends a request to the process that has the port. `None` if that cannot identify the agent, or there
+    /// is none.
     pub(super) async fn get(&self, token: &str, target: &str) -> Option<(Reply, Responder)> {
         let takes_port =
             |server: &Process| server.api.service.require_ready().is_ok() && !server.proxy.prefers_standby();

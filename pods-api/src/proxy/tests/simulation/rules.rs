@@ -9,12 +9,12 @@ use super::*;
 /// How long a read from the cache can wait for a slow access review.
 const MAX_READ_TIME: Duration = Duration::from_secs(3);
 
-/// The clients of a pair wait at different times. A fault can restart the backoff of one, which then needs this many
-/// requests to reach its longest delay again.
+/// The clients of a pair wait at different times. A fault can restart the backoff of one, which then needs
+/// this many requests to reach its longest delay again.
 const BACKOFF_STEPS: usize = 5;
 
-/// A restart of pods-api and the end of an outage make a client in pass-through connect again, while its twin may keep a
-/// watch. In the longest overload, its backoff allows seven attempts, of up to two requests.
+/// A restart of pods-api and the end of an outage make a client in pass-through connect again, while its twin
+/// may keep a watch. In the longest overload, its backoff allows seven attempts, of up to two requests.
 const RECONNECT_REQUESTS: usize = 14;
 
 /// Creates the step that begins or ends a fault.
@@ -33,7 +33,8 @@ pub(super) struct Observer {
     /// For each pod, the index of the earliest state that fits all that the client has seen.
     positions: [usize; NAMES.len()],
     last_responder: Option<Responder>,
-    /// The end of the last list or watch at the API server. By rule 3, the next one needs a cache that has caught up since.
+    /// The end of the last list or watch at the API server. By rule 3, the next one needs a cache that has
+    /// caught up since.
     read_at_api_server: Option<Instant>,
     /// Whether the next answer from the cache can have saved pods, which are older than those of the standby.
     may_go_back: bool,
@@ -248,7 +249,8 @@ pub(super) fn check_load(world: &World) {
     }
 }
 
-/// Checks what an agent must get now: by rule 6 its pod in an outage, and each change while only the server is refused.
+/// Checks what an agent must get now: by rule 6 its pod in an outage, and each change while only the server
+/// is refused.
 pub(super) async fn check_gains(world: &World, [moved, twin]: &[Rc<Client>; 2]) {
     let Some(started) = world.node.started() else { return };
     if last_switch(world, Step::AgentLosesRole).is_some() {

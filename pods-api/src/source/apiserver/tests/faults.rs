@@ -117,7 +117,8 @@ async fn new_list_is_never_older_than_the_watch() {
 
 #[tokio::test(start_paused = true)]
 async fn cluster_restored_from_a_backup_is_listed_again() {
-    // The source continues its watch from a version that the restored cluster does not have yet, and receives nothing.
+    // The source continues its watch from a version that the restored cluster does not have yet, and receives
+    // nothing.
     let fixture = Fixture::start(|cluster| cluster.create("a"));
     fixture.eventually_equal().await;
     let (version, backup) = {

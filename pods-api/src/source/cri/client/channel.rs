@@ -1,7 +1,7 @@
 //! The HTTP/2 connection to a runtime, as a transport for tonic's clients.
 //!
-//! tonic's own channel passes a call through three tasks, and sends its headers and its message in two writes. A short pod
-//! causes a dozen calls, each with cold CPU caches. This one sends a call in one write.
+//! tonic's own channel passes a call through three tasks, and sends its headers and its message in two
+//! writes. A short pod causes a dozen calls, each with cold CPU caches. This one sends a call in one write.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,7 +1,7 @@
 //! Calls CRI's methods, and accepts responses whose text is not UTF-8.
 //!
-//! Runtimes in Go pass on any bytes in annotations and messages. The generated client rejects such a response, so one
-//! annotation of one pod would fail every list.
+//! Runtimes in Go pass on any bytes in annotations and messages. The generated client rejects such a
+//! response, so one annotation of one pod would fail every list.
 
 use std::marker::PhantomData;
 use std::sync::LazyLock;

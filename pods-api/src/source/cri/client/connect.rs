@@ -8,7 +8,8 @@ use tokio::net::UnixStream;
 use super::Channel;
 use super::CriError;
 
-/// The sockets of Kubernetes distributions come first, because a containerd at the usual path may belong to Docker.
+/// The sockets of Kubernetes distributions come first, because a containerd at the usual path may belong to
+/// Docker.
 const DEFAULT_SOCKETS: [&str; 7] = [
     // k3s and RKE2
     "/run/k3s/containerd/containerd.sock",

@@ -1,7 +1,7 @@
 //! Finds the file or directory that denies this process access to a socket.
 //!
-//! The server runs as root but without `CAP_DAC_OVERRIDE`, so file modes apply to it. For example, it cannot search a
-//! directory of mode 0600.
+//! The server runs as root but without `CAP_DAC_OVERRIDE`, so file modes apply to it. For example, it cannot
+//! search a directory of mode 0600.
 
 use std::fmt;
 use std::os::unix::fs::MetadataExt as _;

@@ -88,8 +88,8 @@ impl CriError {
 
     /// Explains why the first call on `socket` failed.
     ///
-    /// Connecting to a server of another protocol, such as Docker's, succeeds. Only the first call fails, and tonic
-    /// then reports the unreadable response as an internal error.
+    /// Connecting to a server of another protocol, such as Docker's, succeeds. Only the first call fails, and
+    /// tonic then reports the unreadable response as an internal error.
     pub(super) fn from_first_call(socket: &Path, error: Self) -> Self {
         let Self::Call { source: status, .. } = &error else { return error };
         let lacks_service = status.code() == Code::Unimplemented;
@@ -100,8 +100,8 @@ impl CriError {
         error
     }
 
-    /// Selects the error to report after all sockets failed: that of the first socket that exists. It most likely
-    /// belongs to the node's runtime.
+    /// Selects the error to report after all sockets failed: that of the first socket that exists. It most
+    /// likely belongs to the node's runtime.
     pub(in crate::source::cri) fn most_relevant(errors: Vec<Self>) -> Self {
         let mut missing = Vec::new();
         for error in errors {
@@ -125,13 +125,14 @@ impl CriError {
             // The result of the panicked task is missing. Reconnecting reads everything again.
             | Self::Panicked => true,
             Self::Timeout { .. } => false,
-            // Only a status that comes from the transport has a source. A status from the runtime concerns one call,
-            // even UNAVAILABLE: containerd returns that for a single sandbox whose shim has died.
+            // Only a status that comes from the transport has a source. A status from the runtime concerns
+            // one call, even UNAVAILABLE: containerd returns that for a single sandbox whose shim has died.
             Self::Call { source, .. } => source.source().is_some(),
         }
     }
 
-    /// Whether the runtime does not have the sandbox or container. cri-dockerd passes on Docker's message, without a code.
+    /// Whether the runtime does not have the sandbox or container. cri-dockerd passes on Docker's message,
+    /// without a code.
     pub(super) fn is_not_found(&self) -> bool {
         let Self::Call { source, .. } = self else { return false };
         source.code() == Code::NotFound

@@ -1,7 +1,8 @@
 //! Asks the runtime for the first process of a container.
 //!
-//! The CRI has no field for it. But containerd, CRI-O and cri-dockerd have it in their verbose status. That also contains
-//! the container's whole configuration, so the server asks once for each container, and keeps nothing else of it.
+//! The CRI has no field for it. But containerd, CRI-O and cri-dockerd have it in their verbose status. That
+//! also contains the container's whole configuration, so the server asks once for each container, and keeps
+//! nothing else of it.
 
 use pods_api_proto::runtime::v1 as cri;
 use serde::Deserialize;
@@ -9,8 +10,9 @@ use serde::Deserialize;
 use super::{CriClient, CriError, call};
 use crate::pod::{ContainerId, Pid};
 
-/// The runtime handlers that are known to run a container's processes on the host's kernel. The empty one is the
-/// runtime's default. With gVisor or Kata, a process on the host stands for the container, and has its own exit code.
+/// The runtime handlers that are known to run a container's processes on the host's kernel. The empty one is
+/// the runtime's default. With gVisor or Kata, a process on the host stands for the container, and has its
+/// own exit code.
 pub(super) const HOST_HANDLERS: [&str; 6] = ["", "runc", "crun", "youki", "nvidia", "nvidia-cdi"];
 /// How the names of containerd's shims for such handlers begin.
 const HOST_SHIM: &str = "io.containerd.runc.";
@@ -28,8 +30,8 @@ struct VerboseInfo {
 }
 
 impl CriClient {
-    /// Returns the first process of a container. `None` if the runtime does not name one, or if the container may not
-    /// run on the host's kernel.
+    /// Returns the first process of a container. `None` if the runtime does not name one, or if the container
+    /// may not run on the host's kernel.
     pub(in crate::source::cri) async fn first_process(
         &self,
         id: &ContainerId,

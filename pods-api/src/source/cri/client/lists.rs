@@ -46,9 +46,11 @@ struct ListedContainer {
     labels: BTreeMap<String, String>,
 }
 
-/// Groups sandboxes and containers by pod. Skips those without a pod UID: another client of the runtime created them.
+/// Groups sandboxes and containers by pod. Skips those without a pod UID: another client of the runtime
+/// created them.
 ///
-/// The lists are freed only afterwards. Otherwise the IDs would fill their gaps, and keep all their pages in memory.
+/// The lists are freed only afterwards. Otherwise the IDs would fill their gaps, and keep all their pages in
+/// memory.
 pub(super) fn by_pod(sandboxes: &SandboxList, containers: &ContainerList) -> BTreeMap<PodUid, ListedPod> {
     let mut pods = BTreeMap::<PodUid, ListedPod>::new();
     for sandbox in &sandboxes.items {

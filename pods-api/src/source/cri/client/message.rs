@@ -1,8 +1,8 @@
 //! Reads a container's termination message from its message file or from the end of its log.
 //!
-//! The container controls the content of these files, and may replace them. So this reads at most a few KiB, only
-//! from a regular file, and follows no link. A blocking thread reads, and the caller stops waiting for it after
-//! a timeout.
+//! The container controls the content of these files, and may replace them. So this reads at most a few KiB,
+//! only from a regular file, and follows no link. A blocking thread reads, and the caller stops waiting for
+//! it after a timeout.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -26,8 +26,8 @@ const MAX_LOG_LINES: usize = 80;
 /// Enough for [`MAX_LOG_LINES`] lines of [`MAX_LOG_BYTES`] in total, with the runtime's prefix on each line.
 const MAX_RAW_LOG_BYTES: u64 = 16 << 10;
 
-/// Joins the runtime's message and the container's own message. Omits the container's message if it cannot be read
-/// within the timeout.
+/// Joins the runtime's message and the container's own message. Omits the container's message if it cannot be
+/// read within the timeout.
 pub(super) async fn termination_message(status: &cri::ContainerStatus, timeout: Duration) -> String {
     let runtime_message = status.message.clone();
     if status.state != cri::ContainerState::ContainerExited as i32 {
@@ -61,14 +61,16 @@ fn read_own_message(file: Option<&Path>, log: Option<&Path>) -> String {
     last_lines(&end_of_log)
 }
 
-/// The host's path of the container's message file. The kubelet mounts it at the path that the pod spec names.
+/// The host's path of the container's message file. The kubelet mounts it at the path that the pod spec
+/// names.
 fn message_file(status: &cri::ContainerStatus) -> Option<PathBuf> {
     let path = status.annotations.get(PATH_ANNOTATION).filter(|path| !path.is_empty())?;
     let mount = status.mounts.iter().find(|mount| mount.container_path == *path)?;
     Some(PathBuf::from(&mount.host_path))
 }
 
-/// Whether the log replaces an empty message file. It does if the pod's policy says so and the container failed.
+/// Whether the log replaces an empty message file. It does if the pod's policy says so and the container
+/// failed.
 fn may_use_log(status: &cri::ContainerStatus) -> bool {
     status.annotations.get(POLICY_ANNOTATION).is_some_and(|policy| policy == FALLBACK_POLICY)
         && status.exit_code != 0
@@ -78,8 +80,8 @@ fn may_use_log(status: &cri::ContainerStatus) -> bool {
 
 /// Reads the last `max` bytes of a regular file.
 fn tail(path: &Path, max: u64) -> io::Result<Vec<u8>> {
-    // The container may have replaced the file: NONBLOCK does not wait for the writer of a pipe, NOFOLLOW rejects a
-    // link.
+    // The container may have replaced the file: NONBLOCK does not wait for the writer of a pipe, NOFOLLOW
+    // rejects a link.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
     let mut file = File::options().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
     let metadata = file.metadata()?;

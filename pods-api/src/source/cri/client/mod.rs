@@ -1,7 +1,7 @@
 //! A client of a container runtime's CRI: lists and statuses. Each call has a timeout.
 //!
-//! A [`CriClient`] is one connection and does not reconnect. After a reconnect everything has to be read again, so the
-//! caller must notice that the connection ended. Runs on the `runtime` thread.
+//! A [`CriClient`] is one connection and does not reconnect. After a reconnect everything has to be read
+//! again, so the caller must notice that the connection ended. Runs on the `runtime` thread.
 
 mod channel;
 mod codec;
@@ -41,12 +41,14 @@ pub struct RuntimeVersion {
     pub version: String,
 }
 
-/// The entries of one pod in the runtime's lists. A difference between two lists means that the pod has changed.
+/// The entries of one pod in the runtime's lists. A difference between two lists means that the pod has
+/// changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ListedPod {
     /// The state of each sandbox.
     pub(super) sandboxes: BTreeMap<SandboxId, i32>,
-    /// The sandbox and the state of each container. Only the list names the sandbox, the container's status does not.
+    /// The sandbox and the state of each container. Only the list names the sandbox, the container's status
+    /// does not.
     pub(super) containers: BTreeMap<ContainerId, (SandboxId, i32)>,
 }
 
@@ -87,10 +89,11 @@ impl KnownPod {
         unread
     }
 
-    /// Drops the kept sandboxes if one of the containers that were just read has ended. Returns their IDs, to read them.
+    /// Drops the kept sandboxes if one of the containers that were just read has ended. Returns their IDs, to
+    /// read them.
     ///
-    /// An exit can end a pod only in a ready sandbox: the kubelet also stops containers because their sandbox has died,
-    /// and then starts the pod again.
+    /// An exit can end a pod only in a ready sandbox: the kubelet also stops containers because their sandbox
+    /// has died, and then starts the pod again.
     pub(super) fn take_outdated_sandboxes(&mut self, read: &[Container]) -> ListedPod {
         let mut outdated = ListedPod::default();
         if read.iter().any(|container| container.state == RunState::Exited) {
@@ -178,11 +181,11 @@ impl CriClient {
         Ok(self.list_pods(selector).await?.remove(uid).unwrap_or_default())
     }
 
-    /// Finds a container or sandbox, and its pod. Returns `None` if the runtime does not have the ID, or if it belongs to
-    /// no pod.
+    /// Finds a container or sandbox, and its pod. Returns `None` if the runtime does not have the ID, or if
+    /// it belongs to no pod.
     ///
-    /// Uses lists that are filtered by the ID. A status call for an ID that does not exist yet would add an error to the
-    /// runtime's log.
+    /// Uses lists that are filtered by the ID. A status call for an ID that does not exist yet would add an
+    /// error to the runtime's log.
     pub(super) async fn find_pod_of(
         &self,
         (id, scope): &Lookup,

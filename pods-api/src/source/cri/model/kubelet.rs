@@ -1,4 +1,5 @@
-//! The simulated kubelet: looks at the runtime, reports a status, and then acts on what it saw, however old that gets.
+//! The simulated kubelet: looks at the runtime, reports a status, and then acts on what it saw, however old
+//! that gets.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -100,7 +101,8 @@ impl ModelKubelet {
             self.has_started_over |= !runtime.sandboxes.is_empty();
             self.backing_off.clear();
             if self.is_blocked {
-                // It removes the init containers that have to run again. That shows only if no others replace them.
+                // It removes the init containers that have to run again. That shows only if no others replace
+                // them.
                 let init = spec.containers.iter().filter(|it| it.kind == ContainerKind::Init);
                 let old = init.flat_map(|it| runtime.named(it.name));
                 self.plan.extend(old.map(|it| KubeletAction::Remove(it.id.clone())));

@@ -1,7 +1,8 @@
 //! A seeded model of one pod's life, which checks the guarantees of `docs/pod-status.md` for a single pod.
 //!
-//! Kernel, runtime, kubelet, API server and node controller are simulated. Their reports reach the real tracker and the real store late,
-//! in any order, or not at all. With an odd seed, the node also reboots. `MODEL_SEEDS=7..8` repeats one run.
+//! Kernel, runtime, kubelet, API server and node controller are simulated. Their reports reach the real
+//! tracker and the real store late, in any order, or not at all. With an odd seed, the node also reboots.
+//! `MODEL_SEEDS=7..8` repeats one run.
 
 mod kubelet;
 mod kubelet_status;
@@ -51,8 +52,8 @@ enum ModelStep {
     RestartServer,
 }
 
-/// Returns the steps of one run, each as often as it is likely. So each run has other parts that are slow, and other
-/// faults.
+/// Returns the steps of one run, each as often as it is likely. So each run has other parts that are slow,
+/// and other faults.
 fn steps(random: &mut fastrand::Rng) -> Vec<ModelStep> {
     use ModelStep::*;
     let groups: [(&[_], [usize; 3]); 5] = [
@@ -88,7 +89,8 @@ const QUICK_SEEDS: u64 = 100;
 fn status_advances_and_ends_as_the_kubelets() {
     /// A rare run: a sidecar starts between the list and the read of a pod that has no report yet.
     const MISSED_SIDECAR: u64 = 26_616;
-    /// Another one: a sandbox dies without an event, and the container that the kubelet then stops exits with 0.
+    /// Another one: a sandbox dies without an event, and the container that the kubelet then stops exits
+    /// with 0.
     const DEAD_SANDBOX: u64 = 18_479;
     /// After a reboot, a report or the shown status has containers of both boots.
     const MIXED_BOOTS: [u64; 2] = [5_863, 6_623];

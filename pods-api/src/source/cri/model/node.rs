@@ -148,7 +148,8 @@ impl ModelNode {
                 self.kubelet.has_started_over |= self.runtime.dead.get(&id) == Some(&0);
                 self.runtime.notice_end(&id, true);
             }
-            // Without any report of the kubelet, a static pod that has lost its sandbox looks as if it had ended.
+            // Without any report of the kubelet, a static pod that has lost its sandbox looks as if it had
+            // ended.
             (ModelStep::KillSandbox, _) if !self.spec.is_static || self.spec.policy == "Always" => {
                 self.runtime.stop_sandbox();
             }
@@ -161,7 +162,8 @@ impl ModelNode {
                 self.pod.metadata.get_or_insert_default().deletion_timestamp = Some(time(1));
                 self.kubelet.ending.get_or_insert(PodEnding::Deleted);
             }
-            // Only the kubelet's report shows that a pod which exits with 0 was evicted, and here it can be late.
+            // Only the kubelet's report shows that a pod which exits with 0 was evicted, and here it can be
+            // late.
             (ModelStep::Evict, _)
                 if self.spec.has_deadline || (self.spec.policy == "Always" && !self.spec.is_static) =>
             {
@@ -197,8 +199,8 @@ impl ModelNode {
         false
     }
 
-    /// Whether the kubelet's status has a final phase although the pod has not stopped. Only its own socket shows that
-    /// phase, and the API server keeps the one that it has.
+    /// Whether the kubelet's status has a final phase although the pod has not stopped. Only its own socket
+    /// shows that phase, and the API server keeps the one that it has.
     fn is_report_early(&self) -> bool {
         self.kubelet.is_final()
             && (self.runtime.has_sandbox() || entries(&self.kubelet.status).any(v1::ContainerStatus::started))

@@ -131,8 +131,8 @@ impl ModelRuntime {
         }
     }
 
-    /// Lets the runtime notice that a first process has ended. Without the process that waits for it, the runtime makes
-    /// up a code.
+    /// Lets the runtime notice that a first process has ended. Without the process that waits for it, the
+    /// runtime makes up a code.
     pub(super) fn notice_end(&mut self, id: &ContainerId, has_lost_code: bool) {
         let container = self.containers.iter_mut().find(|it| it.id == *id && it.state == RunState::Running);
         let Some((container, code)) = container.zip(self.dead.get(id)) else { return };

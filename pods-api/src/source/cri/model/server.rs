@@ -1,4 +1,5 @@
-//! The code under test: the tracker of the runtime and the store's writer, connected as the threads connect them.
+//! The code under test: the tracker of the runtime and the store's writer, connected as the threads connect
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

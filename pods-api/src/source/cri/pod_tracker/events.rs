@@ -84,7 +84,8 @@ impl PodTracker {
         self.show_facts(&uid)
     }
 
-    /// Applies a hint. Returns the pod if the hint itself changes it. `events` is `None` while the runtime is away.
+    /// Applies a hint. Returns the pod if the hint itself changes it. `events` is `None` while the runtime is
+    /// away.
     pub(in crate::source::cri) fn apply_hint(
         &mut self,
         hint: RuntimeHint,

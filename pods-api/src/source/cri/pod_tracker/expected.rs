@@ -1,7 +1,7 @@
 //! Changes that an event reported and that the runtime's status calls do not show yet.
 //!
-//! The status calls lag behind the events by tens of milliseconds. So the pod is read again, with growing delays, until
-//! a read shows the change or the change expires.
+//! The status calls lag behind the events by tens of milliseconds. So the pod is read again, with growing
+//! delays, until a read shows the change or the change expires.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -10,21 +10,24 @@ use std::time::{Duration, Instant};
 use crate::pod::ContainerId;
 use crate::pod::status::{RunState, RuntimePod};
 
-/// How long the status calls may lag behind an event. If they still do not show its change after that, it is dropped.
+/// How long the status calls may lag behind an event. If they still do not show its change after that, it is
+/// dropped.
 pub(super) const MAX_STATUS_LAG: Duration = Duration::from_secs(5);
 /// The delay before a pod is read after the exit of a container.
 ///
-/// containerd reports the exit, cleans up for 20 ms or on a busy node for longer, and then reports the deletion of the
-/// task, which causes a read. An earlier read would not show the exit. This delay is for a runtime that stalls.
+/// containerd reports the exit, cleans up for 20 ms or on a busy node for longer, and then reports the
+/// deletion of the task, which causes a read. An earlier read would not show the exit. This delay is for a
+/// runtime that stalls.
 pub(super) const EXIT_LAG: Duration = Duration::from_millis(250);
-/// The delay from the deletion of a task to the read that confirms an exit which is already shown. containerd updates
-/// its status after that event.
+/// The delay from the deletion of a task to the read that confirms an exit which is already shown. containerd
+/// updates its status after that event.
 pub(super) const CONFIRMATION_LAG: Duration = Duration::from_millis(10);
 /// The delay before a new container is looked up. containerd reports it shortly before it lists it.
 pub(super) const CREATION_LAG: Duration = Duration::from_millis(20);
 pub(super) const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) const MAX_READ_INTERVAL: Duration = Duration::from_millis(500);
-/// Expected changes that are kept. A storm of events causes more of them, and a full list then finds the changes.
+/// Expected changes that are kept. A storm of events causes more of them, and a full list then finds the
+/// changes.
 pub(super) const MAX_EXPECTED: usize = crate::util::supported_node::CONTAINERS;
 
 /// The changes of a container or sandbox, in the order in which they happen.

@@ -1,7 +1,8 @@
-//! What events and the kernel have reported of each container. These facts only advance, and every read gets them.
+//! What events and the kernel have reported of each container. These facts only advance, and every read gets
+//! them.
 //!
-//! An exit with a code is a fact at once. An empty cgroup is only a hint, because the runtime soon has the code. It
-//! becomes a fact if the runtime does not answer.
+//! An exit with a code is a fact at once. An empty cgroup is only a hint, because the runtime soon has the
+//! code. It becomes a fact if the runtime does not answer.
 
 use std::time::{Instant, SystemTime};
 
@@ -40,8 +41,8 @@ impl PodTracker {
         Some(self.facts.entry(id.clone()).or_insert(empty))
     }
 
-    /// The container as last read, if it ran then, and on the host's kernel. Only for such a container, the kernel knows
-    /// the end: before the start, the runtime's own processes exit in its cgroup.
+    /// The container as last read, if it ran then, and on the host's kernel. Only for such a container, the
+    /// kernel knows the end: before the start, the runtime's own processes exit in its cgroup.
     pub(super) fn running_on_host(&self, id: &ContainerId) -> Option<&Container> {
         let uid = self.owners.get(id)?;
         let pod = self.pods.get(uid)?.pod.as_ref()?;

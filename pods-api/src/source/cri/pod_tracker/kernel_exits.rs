@@ -1,8 +1,8 @@
 //! Exits that the kernel reports with their code, and whether the runtime agrees.
 //!
-//! The runtime names the first process of each running container, and the kernel reports how that process ends. The
-//! runtime can correct the code. That says nothing about other containers: a runtime makes up a code when the process
-//! that waits for the container is killed.
+//! The runtime names the first process of each running container, and the kernel reports how that process
+//! ends. The runtime can correct the code. That says nothing about other containers: a runtime makes up a
+//! code when the process that waits for the container is killed.
 
 use std::time::{Instant, SystemTime};
 

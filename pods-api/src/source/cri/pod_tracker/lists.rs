@@ -13,8 +13,8 @@ pub(super) const REFRESH_SHARE: usize = 10;
 impl PodTracker {
     /// Applies a full list: enqueues reads of the pods that have changed, and returns the pods that are gone.
     ///
-    /// Some changes, such as those of images and limits, do not appear in lists. So every pod is also read about once
-    /// per `refresh`, if there are at least [`REFRESH_SHARE`] lists in half that time.
+    /// Some changes, such as those of images and limits, do not appear in lists. So every pod is also read
+    /// about once per `refresh`, if there are at least [`REFRESH_SHARE`] lists in half that time.
     pub(in crate::source::cri) fn apply_list(
         &mut self,
         list: &Listing,

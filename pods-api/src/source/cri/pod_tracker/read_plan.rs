@@ -1,11 +1,11 @@
 //! What the next read of a pod asks for.
 //!
-//! For every list, also one with a filter, the runtime goes through all its containers. So a read only asks for the
-//! statuses of the IDs that are known. Lookups and events keep them current between two lists.
+//! For every list, also one with a filter, the runtime goes through all its containers. So a read only asks
+//! for the statuses of the IDs that are known. Lookups and events keep them current between two lists.
 //!
-//! Ready sandboxes and ended containers hardly change. A read for an event keeps those that the event does not name. It
-//! asks for all other containers, so that their states belong to one moment. If one of these has ended, it asks for the
-//! sandboxes, too.
+//! Ready sandboxes and ended containers hardly change. A read for an event keeps those that the event does
+//! not name. It asks for all other containers, so that their states belong to one moment. If one of these has
+//! ended, it asks for the sandboxes, too.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -18,7 +18,8 @@ use crate::source::cri::client::{KnownPod, ListedPod};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ChangedPart {
     Anything,
-    /// The limits or the image of a running container. For each read of a sandbox, cri-dockerd would start a process.
+    /// The limits or the image of a running container. For each read of a sandbox, cri-dockerd would start a
+    /// process.
     Settings,
     /// One container or sandbox.
     Id(ContainerId),

@@ -14,8 +14,8 @@ use crate::source::cri::queue::ReadQueue;
 /// The delay before a failed read is retried. It doubles with each failure.
 pub(super) const FIRST_FAILURE_RETRY: Duration = Duration::from_millis(100);
 const MAX_RETRY: Duration = Duration::from_secs(10);
-/// The delay before a pod is read again because a container has not started yet, or because the runtime does not know
-/// its state. It doubles with each read. No event reports that a container failed to start.
+/// The delay before a pod is read again because a container has not started yet, or because the runtime does
+/// not know its state. It doubles with each read. No event reports that a container failed to start.
 const FIRST_UNSETTLED_RETRY: Duration = Duration::from_millis(10);
 /// The same while an event reports each successful start. Most starts take less time.
 const FIRST_UNSETTLED_RETRY_WITH_EVENTS: Duration = Duration::from_millis(150);

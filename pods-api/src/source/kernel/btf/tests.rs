@@ -63,8 +63,8 @@ impl BtfWriter {
     }
 }
 
-/// Returns BTF with a tracepoint and `struct task_struct`. The IDs in the structure are in an unnamed structure, as in
-/// kernels that randomize the layout.
+/// Returns BTF with a tracepoint and `struct task_struct`. The IDs in the structure are in an unnamed
+/// structure, as in kernels that randomize the layout.
 fn description() -> Vec<u8> {
     let mut writer = BtfWriter::new();
     let int = writer.add("int", INT, 0, 4, &[32]);

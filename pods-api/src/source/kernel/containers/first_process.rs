@@ -1,7 +1,7 @@
 //! Finds the first process of a container in its cgroups, and reads its namespaces.
 //!
-//! The runtime names that process only later, and the server asks it only with eBPF. The last read proves that the
-//! process still runs, so a reused PID cannot give the facts of another process.
+//! The runtime names that process only later, and the server asks it only with eBPF. The last read proves
+//! that the process still runs, so a reused PID cannot give the facts of another process.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +22,8 @@ pub(crate) struct FirstProcess {
     pub(super) pid: Pid,
     /// In clock ticks since the boot. With the PID, it identifies the process.
     pub(crate) started: u64,
-    /// The inodes of its mount, network and PID namespace. 0 for one of the node, and for one that cannot be read.
+    /// The inodes of its mount, network and PID namespace. 0 for one of the node, and for one that cannot be
+    /// read.
     pub(crate) namespaces: [u64; 3],
 }
 
@@ -51,7 +52,8 @@ impl FirstProcess {
         Self::read(&process, &stat)
     }
 
-    /// Reads the namespaces again, because a privileged process can change them. `None` if the process has ended.
+    /// Reads the namespaces again, because a privileged process can change them. `None` if the process has
+    /// ended.
     pub(super) fn read_again(&self) -> Option<Self> {
         let namespaces = NAMESPACES.map(|kind| namespace_of(self.pid.as_raw(), kind));
 
@@ -73,7 +75,8 @@ impl FirstProcess {
         is_still_in("mnt", mount) && is_still_in("net", network)
     }
 
-    /// Whether the process can get the capability to change its namespaces. Others need a new user namespace for that.
+    /// Whether the process can get the capability to change its namespaces. Others need a new user namespace
+    /// for that.
     pub(super) fn is_privileged(&self) -> bool {
         let Ok(status) = Process::new(self.pid.as_raw()).and_then(|process| process.status()) else {
             return false;
@@ -109,7 +112,8 @@ fn is_running(stat: &Stat) -> bool {
     stat.state != 'Z' || stat.num_threads > 1
 }
 
-/// Reads the inode from a link such as `net:[4026531840]`. To follow the link, the kernel would create a file.
+/// Reads the inode from a link such as `net:[4026531840]`. To follow the link, the kernel would create a
+/// file.
 fn namespace_of(pid: i32, kind: &str) -> Option<u64> {
     let link = fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok()?;
     let (_, inode) = link.to_str()?.strip_suffix(']')?.split_once('[')?;

@@ -1,5 +1,5 @@
-//! Chooses the containers whose namespaces are read again. No event shows that a process has left a namespace, and the
-//! kernel then gives its inode to the next one. No I/O and no clock.
+//! Chooses the containers whose namespaces are read again. No event shows that a process has left a
+//! namespace, and the kernel then gives its inode to the next one. No I/O and no clock.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -1,5 +1,5 @@
-//! Derives the events of containers from the changes of cgroups and pods. The work depends on what has changed, and not on
-//! the number of containers. No I/O and no clock.
+//! Derives the events of containers from the changes of cgroups and pods. The work depends on what has
+//! changed, and not on the number of containers. No I/O and no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -16,8 +16,8 @@ use crate::source::kernel::cgroups::{PodCgroup, PodCgroups};
 use crate::source::kernel::view::KernelTables;
 use crate::watch::ContainerChange;
 
-/// A change of a container's pod or cgroups causes a search for its first process, and its start is such a change. In case
-/// none comes, further searches follow, with pauses that double from the first to the last.
+/// A change of a container's pod or cgroups causes a search for its first process, and its start is such a
+/// change. In case none comes, further searches follow, with pauses that double from the first to the last.
 const FIRST_RETRY: Duration = Duration::from_millis(160);
 const LAST_RETRY: Duration = Duration::from_secs(6);
 /// The most cgroups of a container in which its first process is searched. It is in one of the oldest.

@@ -1,4 +1,5 @@
-//! A kubelet for tests. It serves `v1alpha1.Pods` on a UNIX socket like a real one, and fails when a test requests it.
+//! A kubelet for tests. It serves `v1alpha1.Pods` on a UNIX socket like a real one, and fails when a test
+//! requests it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -172,7 +173,8 @@ impl FakeKubelet {
         self.state.lock().unwrap()
     }
 
-    /// Sets whether `ListPods` delays its response. The response contains the pods from the start of the call.
+    /// Sets whether `ListPods` delays its response. The response contains the pods from the start of the
+    /// call.
     pub(super) fn hold_lists(&self, is_held: bool) {
         self.holds_lists.send_replace(is_held);
     }

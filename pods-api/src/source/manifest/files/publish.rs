@@ -15,8 +15,8 @@ struct PublishedChanges {
 }
 
 impl Files {
-    /// Returns the next update, if there is one. The first update contains all pods, and can be empty. Later ones
-    /// contain only changes.
+    /// Returns the next update, if there is one. The first update contains all pods, and can be empty. Later
+    /// ones contain only changes.
     pub(in crate::source::manifest) fn take_changed(&mut self, now: Instant) -> Option<Update> {
         self.end_waits(now);
         let is_first = self.published.is_none();
@@ -103,7 +103,8 @@ impl Files {
         }
     }
 
-    /// When the next file may replace another one. This changes the published pods without a change of a file.
+    /// When the next file may replace another one. This changes the published pods without a change of a
+    /// file.
     pub(in crate::source::manifest) fn next_wait_end(&self) -> Option<Instant> {
         self.waiting.values().min().copied()
     }

@@ -55,7 +55,8 @@ impl Fixture {
         }
     }
 
-    /// Publishes changes. Returns all published pods as `NAME IMAGE`, sorted by name. `None` if nothing has changed.
+    /// Publishes changes. Returns all published pods as `NAME IMAGE`, sorted by name. `None` if nothing has
+    /// changed.
     fn changed(&mut self, seconds: f64) -> Option<Vec<String>> {
         let update = self.files.take_changed(self.at(seconds))?;
         Some(apply(&mut self.store, update).iter().map(describe).collect())

@@ -1,7 +1,8 @@
 //! Validates static pods.
 //!
-//! The server must serve every pod that the kubelet runs. So this module rejects only pods that every kubelet rejects,
-//! and checks less than the API server. If only some kubelets reject a pod, the pod is accepted with a notice.
+//! The server must serve every pod that the kubelet runs. So this module rejects only pods that every kubelet
+//! rejects, and checks less than the API server. If only some kubelets reject a pod, the pod is accepted with
+//! a notice.
 //!
 //! [`encode_pod`](crate::wire::encode_pod) has already checked the types of all values.
 
@@ -236,7 +237,8 @@ fn items<'node, 'path>(
     items.iter().enumerate().map(|(index, item)| (item, at.index(index)))
 }
 
-/// Iterates over the entries of a map field. If a key occurs several times, each of its entries has the last value.
+/// Iterates over the entries of a map field. If a key occurs several times, each of its entries has the last
+/// value.
 fn entries<'a>(message: &'a TreeNode, field: &str) -> impl Iterator<Item = (&'a str, &'a TreeNode)> {
     let map = message.get(field);
     let members = match map.map(|map| &map.value) {

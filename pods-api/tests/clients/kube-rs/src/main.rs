@@ -18,7 +18,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let pods = Api::<Pod>::all(Client::try_default().await?);
     let options = watcher::Config::default().fields(&format!("spec.nodeName={node}"));
     let mut events = pin!(watcher(pods, options).default_backoff());
-    // After an interruption, kube-rs lists all pods and leaves it to the program to find those that have left.
+    // After an interruption, kube-rs lists all pods and leaves it to the program to find those that have
+    // left.
     let (mut known, mut listed) = (BTreeMap::new(), BTreeMap::new());
     while let Some(event) = events.next().await {
         match event {

@@ -1,5 +1,5 @@
-//! Pods with the label `pods-api/view`, against an API server that the tests control. `cluster::moved` has real agents
-//! and the real one.
+//! Pods with the label `pods-api/view`, against an API server that the tests control. `cluster::moved` has
+//! real agents and the real one.
 
 mod consistency;
 mod forwarding;

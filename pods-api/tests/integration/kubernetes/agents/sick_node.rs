@@ -10,7 +10,8 @@ use crate::harness::{ChildGuard, Need, Server, can_run};
 
 const LOG: &str = "--log=info,pods_api::util::supervisor=debug";
 
-/// The tasks that a process has logged. Only one process in a mount namespace has the thread `probe`, so that needs a new namespace.
+/// The tasks that a process has logged. Only one process in a mount namespace has the thread `probe`, so that
+/// needs a new namespace.
 fn tasks(process: &Server) -> BTreeSet<String> {
     let log = process.log();
     let tasks = log.lines().filter_map(|line| line.split_once("supervising task=\"")?.1.split('"').next());

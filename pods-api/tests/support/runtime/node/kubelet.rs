@@ -45,7 +45,8 @@ pub(crate) struct SandboxOptions<'a> {
     pub(crate) annotations: &'a [(&'a str, &'a str)],
 }
 
-/// The configurations of all sandboxes by ID. A request to create a container repeats the configuration of its sandbox.
+/// The configurations of all sandboxes by ID. A request to create a container repeats the configuration of
+/// its sandbox.
 pub(crate) type Sandboxes = Arc<Mutex<BTreeMap<String, cri::PodSandboxConfig>>>;
 
 /// Does what the kubelet does, over a connection to the runtime. For one thread.
@@ -58,8 +59,8 @@ pub(crate) struct Kubelet {
 }
 
 impl Kubelet {
-    /// Connects. Returns `None` while the runtime does not answer. Logs and message files go below `directory`,
-    /// and the cgroups of pods below `cgroup_root`.
+    /// Connects. Returns `None` while the runtime does not answer. Logs and message files go below
+    /// `directory`, and the cgroups of pods below `cgroup_root`.
     pub(crate) fn connect(
         socket: &Path,
         directory: &Path,
@@ -105,7 +106,8 @@ impl Kubelet {
         let annotations =
             options.annotations.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let mode = if options.is_host_network { cri::NamespaceMode::Node } else { cri::NamespaceMode::Pod };
-        // If the containers share a PID namespace, the shim runs runc before it reports an exit, which takes 15 ms.
+        // If the containers share a PID namespace, the shim runs runc before it reports an exit, which takes
+        // 15 ms.
         let pid =
             if options.shares_processes { cri::NamespaceMode::Pod } else { cri::NamespaceMode::Container };
         let logs = self.directory.join("logs").join(uid);

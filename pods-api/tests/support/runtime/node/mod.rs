@@ -1,5 +1,5 @@
-//! A real containerd on a test node without Kubernetes, and a client that creates pods like a kubelet. The benchmarks
-//! use it, too, so it needs nothing of the tests.
+//! A real containerd on a test node without Kubernetes, and a client that creates pods like a kubelet. The
+//! benchmarks use it, too, so it needs nothing of the tests.
 
 mod client;
 mod kubelet;
@@ -15,7 +15,8 @@ pub(crate) use kubelet::{ContainerOptions, Kubelet, SandboxOptions, Sandboxes};
 pub(crate) use wait::{TIMEOUT, eventually, root, succeed};
 
 pub(crate) const IMAGE: &str = TEST_IMAGE;
-/// Names a directory with another version of containerd than the installed one: `cargo xtask test --runtimes all`.
+/// Names a directory with another version of containerd than the installed one:
+/// `cargo xtask test --runtimes all`.
 const OTHER_CONTAINERD: &str = "PODS_API_TEST_CONTAINERD";
 /// How many lines of containerd's log a failed test shows.
 const LOG_LINES: usize = 20;

@@ -5,12 +5,13 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The time limit for conditions that normally become true within milliseconds. Long enough for a busy machine.
+/// The time limit for conditions that normally become true within milliseconds. Long enough for a busy
+/// machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 const POLL: Duration = Duration::from_millis(5);
-/// A wait that is longer than this polls less often, because many probes start a program. Else the wait would take a
-/// core from the other tests.
+/// A wait that is longer than this polls less often, because many probes start a program. Else the wait would
+/// take a core from the other tests.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_POLL: Duration = Duration::from_millis(250);
 
@@ -19,7 +20,8 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-/// Calls `probe` until it returns a value. Fails the test after `timeout`, with a message that contains `what`.
+/// Calls `probe` until it returns a value. Fails the test after `timeout`, with a message that contains
+/// `what`.
 #[track_caller]
 pub(crate) fn eventually<T>(what: &str, timeout: Duration, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();

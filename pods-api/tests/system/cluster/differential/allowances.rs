@@ -66,7 +66,8 @@ impl Comparison {
         self
     }
 
-    /// Compares the heads of two answers, and errors completely. Returns whether the bodies remain to be compared.
+    /// Compares the heads of two answers, and errors completely. Returns whether the bodies remain to be
+    /// compared.
     pub(super) fn heads(&mut self, ours: &Answer, theirs: &Answer) -> bool {
         // The API server's router rejects `application/*`, before the code that would understand it.
         if ours.code < 300

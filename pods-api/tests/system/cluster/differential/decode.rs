@@ -1,4 +1,5 @@
-//! Turns every encoding into JSON values. What cannot be decoded becomes `{"text": ...}`, and is compared as it is.
+//! Turns every encoding into JSON values. What cannot be decoded becomes `{"text": ...}`, and is compared as
+//! it is.
 
 use k8s_pb::apimachinery::pkg::apis::meta::v1::{ListMeta, Status, WatchEvent};
 use k8s_pb::apimachinery::pkg::runtime::Unknown;

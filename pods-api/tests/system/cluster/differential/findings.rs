@@ -34,7 +34,8 @@ impl Comparison {
         self.differences.entry(place.to_owned()).or_insert(values);
     }
 
-    /// Records each place at which the values differ. A member that is null counts as missing, as it does for clients.
+    /// Records each place at which the values differ. A member that is null counts as missing, as it does for
+    /// clients.
     pub(super) fn values(&mut self, place: &str, ours: &Value, theirs: &Value) {
         match (ours, theirs) {
             _ if ours == theirs => {}

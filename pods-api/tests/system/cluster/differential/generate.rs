@@ -36,7 +36,8 @@ const ODD_PARAMETERS: &str = "limit=x|limit=-1|continue=x|timeoutSeconds=x|timeo
                               |unknown=1|resourceVersionMatch=Newest|resourceVersionMatch=NotOlderThan\
                               |sendInitialEvents=true|includeObject=All|allowWatchBookmarks=false";
 
-/// Each odd selector and parameter alone, in requests that pods-api would answer itself. Chance takes long to find all.
+/// Each odd selector and parameter alone, in requests that pods-api would answer itself. Chance takes long to
+/// find all.
 pub(super) fn odd_queries(verb: &'static str) -> Vec<Query> {
     let mut odd: Vec<_> =
         ODD_PARAMETERS.split('|').filter_map(|parameter| parameter.split_once('=')).collect();

@@ -82,7 +82,8 @@ impl Key {
     }
 }
 
-/// Whether a pod of this name belongs to another node, or to none. The name is all that every form of a pod has.
+/// Whether a pod of this name belongs to another node, or to none. The name is all that every form of a pod
+/// has.
 pub(super) fn is_far(name: &str) -> bool {
     name.starts_with("far")
 }

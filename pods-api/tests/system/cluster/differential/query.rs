@@ -88,7 +88,8 @@ impl Query {
         Call { accept: &self.accept, is_web_socket: self.is_web_socket, ..Call::get(token, target) }
     }
 
-    /// The same request of a client that accepts only one of its encodings. `None` if it does not accept that one.
+    /// The same request of a client that accepts only one of its encodings. `None` if it does not accept that
+    /// one.
     pub(super) fn only_in(&self, content_type: &str) -> Option<Self> {
         let has_encoding =
             |range: &&str| *range == "*/*" || range.split(';').next() == content_type.split(';').next();

@@ -1,7 +1,7 @@
 //! Compares watches. Many are open at once while objects change.
 //!
-//! No event says that a watch has sent everything. So a comparison ends when both watches have the same events and are
-//! silent. A slow machine can make it miss a late event, but cannot make it fail.
+//! No event says that a watch has sent everything. So a comparison ends when both watches have the same
+//! events and are silent. A slow machine can make it miss a late event, but cannot make it fail.
 
 use std::time::{Duration, Instant};
 
@@ -164,7 +164,8 @@ impl WatchPair {
         comparison
     }
 
-    /// The events without those that depend on timing. The first objects of a watch have no order, so they are sorted.
+    /// The events without those that depend on timing. The first objects of a watch have no order, so they
+    /// are sorted.
     fn comparable_events<'a>(&self, stream: &'a EventStream) -> Vec<&'a Value> {
         let selects_by_status = self.query.parameter("fieldSelector").contains("status.");
         let has_bookmarks = self.query.parameter("allowWatchBookmarks") == "true";

@@ -46,7 +46,8 @@ pub(super) struct Moment {
 }
 
 impl World {
-    /// Starts everything, and moves this thread into the network of the node. `None` if this machine cannot run one.
+    /// Starts everything, and moves this thread into the network of the node. `None` if this machine cannot
+    /// run one.
     pub(super) fn start(duration: Duration) -> Option<Self> {
         let mut node = crate::cluster::start(Options::default())?;
         let etcd = node.pid(Component::Etcd).unwrap().as_raw_nonzero();
@@ -74,7 +75,8 @@ impl World {
         eventually("pods-api to listen", TIMEOUT, || authorities.exists().then_some(()));
         let ours = Endpoint::new(PODS_API, &authorities);
         let mut world = Self { ours, theirs, tokens, moments: BTreeMap::new(), _server: server, _node: node };
-        // The kubelet completes a status in the next sync of the pod. A change makes that happen now, and not in a minute.
+        // The kubelet completes a status in the next sync of the pod. A change makes that happen now, and not
+        // in a minute.
         world.settle("pods");
         for pod in world.moment("pods", 0).objects.iter().filter(|pod| name_of(pod) != STATIC_POD) {
             let namespace = pod["metadata"]["namespace"].as_str().unwrap();
@@ -115,7 +117,8 @@ impl World {
         self.list(&self.theirs, resource).1 != self.moment(resource, 0).objects
     }
 
-    /// Whether a change explains a difference. Waits for it, because the API server gets a status later than pods-api.
+    /// Whether a change explains a difference. Waits for it, because the API server gets a status later than
+    /// pods-api.
     pub(super) fn changes_soon(&self, resource: &str) -> bool {
         let start = Instant::now();
         eventually("a change", TIMEOUT, || {
@@ -126,8 +129,8 @@ impl World {
 
     /// Waits until both servers have the same objects and no pod is about to change, and records that moment.
     ///
-    /// Returns whether the kubelet has changed the status of a lasting object. The two servers can have seen that in
-    /// different steps, so the earlier moments are dropped.
+    /// Returns whether the kubelet has changed the status of a lasting object. The two servers can have seen
+    /// that in different steps, so the earlier moments are dropped.
     pub(super) fn settle(&mut self, resource: &'static str) -> bool {
         let start = Instant::now();
         let moment = eventually("the same objects", 2 * TIMEOUT, || {

@@ -60,7 +60,8 @@ impl Run {
         self.finish_write("update", key, ("all", view), comparison);
     }
 
-    /// Updates the copy of a pod that a watch has sent, as a controller does, and then the copy from the next event.
+    /// Updates the copy of a pod that a watch has sent, as a controller does, and then the copy from the next
+    /// event.
     pub(super) fn watch_and_update(&mut self) {
         let pods: Vec<_> = LASTING.into_iter().filter(|key| key.resource == "pods").collect();
         let (view, key) = (self.generator.pick(&VIEWS), self.generator.pick(&pods));

@@ -13,7 +13,8 @@ use tokio::runtime::Handle;
 use crate::cluster::served::{SOCKET, ServedNode, TIMEOUT};
 use crate::harness::eventually;
 
-/// Compares all pods of a node, which must be at rest, with the answer of the API server as kube-rs decodes it.
+/// Compares all pods of a node, which must be at rest, with the answer of the API server as kube-rs decodes
+/// it.
 pub(super) fn check_converted_pods(served: &ServedNode) {
     let pods = Cache::start(Options::default().socket(served.node.path(SOCKET)));
     Handle::current().block_on(pods.wait_for_sync(TIMEOUT)).unwrap();

@@ -1,4 +1,5 @@
-//! A node with the agents of `tests/clients/agents`, and access to their containers, also without the API server.
+//! A node with the agents of `tests/clients/agents`, and access to their containers, also without the API
+//! server.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -61,7 +62,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a node with the programs of the agents and the objects that they read. `None` if this machine cannot.
+    /// Starts a node with the programs of the agents and the objects that they read. `None` if this machine
+    /// cannot.
     pub(super) fn start(version: Version) -> Option<Self> {
         let programs = find_programs(version)?;
         let node = crate::cluster::start(Options { version, ..Options::default() })?;
@@ -80,7 +82,8 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// The agents of this node. With the newest version, the twins replace the imitations of Fluentd and Vector.
+    /// The agents of this node. With the newest version, the twins replace the imitations of Fluentd and
+    /// Vector.
     pub(super) fn agents(&self) -> impl DoubleEndedIterator<Item = &'static Agent> + use<> {
         let agents: &[&Agent] = match self.version {
             Version::Newest => &[&PROMETHEUS, &MANAGER, &KUBECTL],

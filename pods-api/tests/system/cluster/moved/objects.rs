@@ -23,7 +23,8 @@ const TARGET_LABELS: [(&str, &str, &str); 9] = [
 /// Objects by their resource, and their namespace and name.
 pub(super) type Objects = BTreeMap<(String, String), Value>;
 
-/// Changes an object of each resource, and waits until all agents have the changes and the manager has written its own.
+/// Changes an object of each resource, and waits until all agents have the changes and the manager has
+/// written its own.
 #[track_caller]
 pub(super) fn change_and_compare(cluster: &mut Cluster, stage: &str) {
     cluster.round += 1;

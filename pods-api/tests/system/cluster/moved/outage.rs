@@ -60,7 +60,8 @@ pub(super) fn run(cluster: &mut Cluster, in_outage: impl FnOnce(&Cluster)) {
     assert!(has_open_watches, "the agents send new requests for each change");
 }
 
-/// Waits until the last pod that the manager has got is from this source. Only the API server sends `managedFields`.
+/// Waits until the last pod that the manager has got is from this source. Only the API server sends
+/// `managedFields`.
 fn expect_source_of_manager(cluster: &Cluster, expected: &str) {
     retry(&format!("the manager to get its pods from {expected}"), || {
         let (log, errors) = cluster.log(&MANAGER);

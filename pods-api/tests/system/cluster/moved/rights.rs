@@ -72,7 +72,8 @@ pub(super) fn expect_no_trace(cluster: &Cluster, tokens: &BTreeSet<String>) {
     }
 }
 
-/// Sends a request from the pod of the watcher. Returns the body of the response, followed by its status code.
+/// Sends a request from the pod of the watcher. Returns the body of the response, followed by its status
+/// code.
 fn request(cluster: &Cluster, path: &str) -> String {
     let script = format!(
         "cd {ACCOUNT}; /usr/bin/curl -sS --cacert ca.crt --oauth2-bearer \"$(cat token)\" -w '%{{http_code}}' \

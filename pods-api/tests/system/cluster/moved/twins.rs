@@ -78,7 +78,8 @@ impl Twins {
         twins
     }
 
-    /// Adds a subject, changes the others, and waits until both pods of each program report the same about them.
+    /// Adds a subject, changes the others, and waits until both pods of each program report the same about
+    /// them.
     pub(super) fn change_and_compare(&mut self, cluster: &Cluster, stage: &str) {
         cluster.create(&subject(STORE, stage));
         self.subjects.push(stage.to_owned());
@@ -101,7 +102,8 @@ impl Twins {
         }
     }
 
-    /// Restarts the moved programs while the API server does not answer them. They must report the same as before.
+    /// Restarts the moved programs while the API server does not answer them. They must report the same as
+    /// before.
     pub(super) fn restart_in_outage(&self, cluster: &Cluster) {
         for [moved, _] in &self.pairs {
             succeed(&mut cluster.crictl(&["stop", &cluster.container(&moved.name)]));

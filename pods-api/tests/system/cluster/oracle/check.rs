@@ -198,7 +198,8 @@ fn error_before_start(container: &Value) -> Option<(&str, &str)> {
     (is_error && !has_run).then_some((id, reason))
 }
 
-/// The sizes that neither a spec nor a report has. The kubelet can miss a container, so any of its name counts.
+/// The sizes that neither a spec nor a report has. The kubelet can miss a container, so any of its name
+/// counts.
 fn mixed_sizes(ours: &PodHistory, reports: &[&[Value]]) -> BTreeSet<String> {
     let reported: BTreeSet<_> =
         reports.iter().copied().flatten().flat_map(containers).filter_map(size).collect();

@@ -1,6 +1,7 @@
 //! Makes a pod, and what happens to it, from a seed. No I/O.
 //!
-//! Each container follows a script in its first run, and in every later run does what lets its pod come to rest.
+//! Each container follows a script in its first run, and in every later run does what lets its pod come to
+//! rest.
 
 use fastrand::Rng;
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE};
@@ -68,7 +69,8 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
     let policy = pick(random, &["Always", "OnFailure", "Never"]);
     let (mut init, mut regular) = (Vec::new(), Vec::new());
     let mut scripts = Vec::new();
-    // With the same odds for all pods, those without init containers and those with all of them would both be rare.
+    // With the same odds for all pods, those without init containers and those with all of them would both be
+    // rare.
     let odds = pick(random, &[0, 50, 100]);
     let kinds =
         [("i", Init, odds), ("s", Sidecar, odds), ("j", Init, odds), ("a", Regular, 100), ("b", Regular, 25)];

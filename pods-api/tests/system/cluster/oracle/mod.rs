@@ -1,9 +1,9 @@
 //! The real kubelet judges the status of generated pods.
 //!
-//! [`generate`] makes pods and actions from seeds, and [`player`] runs them. The [`Judge`] records the watches of
-//! the kubelet and of the API server. [`check`] compares them with those of two servers, one with and one without
-//! the kubelet's socket. A pod's name has its seed, so `ORACLE_SEEDS=7..8` repeats one pod, although not its
-//! timing.
+//! [`generate`] makes pods and actions from seeds, and [`player`] runs them. The [`Judge`] records the
+//! watches of the kubelet and of the API server. [`check`] compares them with those of two servers, one with
+//! and one without the kubelet's socket. A pod's name has its seed, so `ORACLE_SEEDS=7..8` repeats one pod,
+//! although not its timing.
 
 mod check;
 mod generate;

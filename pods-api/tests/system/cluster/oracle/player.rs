@@ -29,7 +29,8 @@ pub(super) fn play(
         assert!(waiting.is_empty() || start.elapsed() < TIMEOUT * 2, "these pods do not start: {waiting:?}");
         let events = served.events.since(position);
         position += events.len();
-        // A busy node starts some pods late, and a restarted old kubelet can leave one with a sidecar pending. They are checked, too.
+        // A busy node starts some pods late, and a restarted old kubelet can leave one with a sidecar
+        // pending. They are checked, too.
         let is_stuck = waiting.len() <= MAX_STUCK && start.elapsed() > TIMEOUT / 2;
         if is_stuck {
             waiting.iter().for_each(|pod| eprintln!("{} has not started", pod.name));

@@ -1,5 +1,6 @@
-//! Pods fail, recover and restart in an outage, and while only the kubelet is cut off. A server without the kubelet's socket follows their readiness with its
-//! own probes, and makes the same transitions as the kubelet's watch.
+//! Pods fail, recover and restart in an outage, and while only the kubelet is cut off. A server without the
+//! kubelet's socket follows their readiness with its own probes, and makes the same transitions as the
+//! kubelet's watch.
 
 use std::fs;
 use std::process::Stdio;
@@ -103,8 +104,8 @@ impl ProbedPods {
         self.both_show(&[HANGING], "+-+");
     }
 
-    /// Lets only the second server and the node controller reach the API server. `controller` is the command line of the stopped
-    /// controller manager.
+    /// Lets only the second server and the node controller reach the API server. `controller` is the command
+    /// line of the stopped controller manager.
     pub(super) fn cut_off_kubelet(&self, node: &TestNode, controller: &[String]) {
         let rule =
             "-A OUTPUT -p tcp --dport 443 -m owner ! --gid-owner GROUP -j REJECT --reject-with tcp-reset";

@@ -31,7 +31,8 @@ fn scenarios_have_the_kubelets_status() {
     judge.assert_no_problem(&ours, |_| String::new());
 }
 
-/// Waits until `doctor --compare` finds no unexpected difference. It also compares the metadata and the specs.
+/// Waits until `doctor --compare` finds no unexpected difference. It also compares the metadata and the
+/// specs.
 #[track_caller]
 fn wait_until_lists_agree(served: &ServedNode) {
     eventually("doctor to find no unexpected difference", TIMEOUT, || {

@@ -118,7 +118,8 @@ impl Player<'_> {
         assert!(found.is_some(), "pods-api does not show {} {what}", self.name);
     }
 
-    /// Writes the manifest of this static pod, and waits until the kubelet's stream shows a pod with a new UID.
+    /// Writes the manifest of this static pod, and waits until the kubelet's stream shows a pod with a new
+    /// UID.
     #[track_caller]
     pub(super) fn replace_manifest(&mut self, pod: &Value) {
         let events = self.kubelet.since(0);
@@ -186,7 +187,8 @@ impl Player<'_> {
     }
 }
 
-/// A pod in a few words: phase, ready containers, first reason, and restarts, such as `Running 0/1 Error, 2 restarts`.
+/// A pod in a few words: phase, ready containers, first reason, and restarts, such as
+/// `Running 0/1 Error, 2 restarts`.
 fn describe(event: &WatchedEvent) -> String {
     if event.kind == EventType::Deleted {
         return "deleted".to_owned();

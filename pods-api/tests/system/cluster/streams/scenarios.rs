@@ -1,7 +1,7 @@
 //! What can happen to a pod.
 //!
-//! No step depends on the speed of the node. A step begins when the kubelet's stream has shown the result of the
-//! previous one, and containers wait for files that the test writes to `/test`.
+//! No step depends on the speed of the node. A step begins when the kubelet's stream has shown the result of
+//! the previous one, and containers wait for files that the test writes to `/test`.
 
 mod changes;
 mod ends;
@@ -54,8 +54,8 @@ fn sh(script: &str) -> Value {
     json!(["sh", "-c", script])
 }
 
-/// A probe each second, which succeeds while `/test` has the file. The kubelet acts after this number of failures in a
-/// row. A slow answer is no failure.
+/// A probe each second, which succeeds while `/test` has the file. The kubelet acts after this number of
+/// failures in a row. A slow answer is no failure.
 fn probe(file: &str, failures: u32) -> Value {
     let request = json!({"path": format!("/{file}"), "port": 80});
     json!({"httpGet": request, "periodSeconds": 1, "timeoutSeconds": 60, "failureThreshold": failures})
@@ -66,8 +66,8 @@ fn wait_for(file: &str) -> String {
     format!("until [ -e /test/{file} ]; do sleep 0.2; done")
 }
 
-/// Adds the fields that all pods have: a name and an image for each container, a short grace period, and the directory
-/// `/test`.
+/// Adds the fields that all pods have: a name and an image for each container, a short grace period, and the
+/// directory `/test`.
 fn complete(name: &str, mut spec: Value) -> Value {
     for list in ["initContainers", "containers"] {
         for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {

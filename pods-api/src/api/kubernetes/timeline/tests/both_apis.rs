@@ -151,8 +151,8 @@ enum Step {
     KubeletCollectsGarbage,
     /// The kubelet does all that it has to do, and all connected sources report it.
     CatchUp,
-    /// A source connects if necessary, and reports the node as it was some steps ago. Without `is_list`, it sends only
-    /// the differences to its last report, like a watch that continues.
+    /// A source connects if necessary, and reports the node as it was some steps ago. Without `is_list`, it
+    /// sends only the differences to its last report, like a watch that continues.
     Report {
         source: SourceId,
         age: usize,

@@ -70,8 +70,8 @@ impl Server {
         self.snapshot.load().iter().map(saved).collect()
     }
 
-    /// Checks what must hold at every moment: both APIs have the same names, the Kubernetes API has the current state
-    /// of a pod and prefers one that does not terminate, and its events lead to its list.
+    /// Checks what must hold at every moment: both APIs have the same names, the Kubernetes API has the
+    /// current state of a pod and prefers one that does not terminate, and its events lead to its list.
     fn check_apis(&mut self) {
         let (snapshot, steps) = (self.snapshot.load_full(), self.timeline.load());
         while let Some(step) = steps.after(self.informer_revision).unwrap() {

@@ -1,7 +1,7 @@
 //! The server's own probes, and the times in which no report of the kubelet arrives.
 //!
-//! Probes run whenever the server asks for them, so the other checks cover them. Each run also ends with each [`Cut`], in
-//! which no report is late, because only then is the right readiness known.
+//! Probes run whenever the server asks for them, so the other checks cover them. Each run also ends with each
+//! [`Cut`], in which no report is late, because only then is the right readiness known.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,8 @@ pub(super) struct ProbeState {
     has_firewall: bool,
     /// Since when the store knows that the API server is down.
     down_since: Option<Instant>,
-    /// The last time at which that had lasted for five seconds since the server has started, or the kubelet was cut off.
+    /// The last time at which that had lasted for five seconds since the server has started, or the kubelet
+    /// was cut off.
     outage_at: Option<Instant>,
     /// Whether the last pod that the store got from the API server has a report without the mark.
     has_report: bool,

@@ -10,7 +10,8 @@ use super::{Checked, ModelNode, StatusHistory, describe, v1};
 const DISPUTE_MARGIN: Duration = Duration::from_secs(9);
 
 impl ModelNode {
-    /// Lets all become quiet. Then the status must be the kubelet's, and that of a server without saved state.
+    /// Lets all become quiet. Then the status must be the kubelet's, and that of a server without saved
+    /// state.
     pub(in crate::source::cri::model) fn settle(&mut self) -> Checked {
         self.trace.push("all becomes quiet".into());
         self.finish_boot();
@@ -52,8 +53,8 @@ impl ModelNode {
 
     /// Lets the store's wait for a newer report end, if it has lasted a while.
     ///
-    /// The store assumes that a running kubelet's report arrives within that wait, so this delivers it first. At all
-    /// other times, reports can be late without a limit.
+    /// The store assumes that a running kubelet's report arrives within that wait, so this delivers it first.
+    /// At all other times, reports can be late without a limit.
     pub(super) fn end_dispute(&mut self) -> Checked {
         let is_due =
             self.server.store.next_dispute_end().is_some_and(|end| end <= self.now.instant + DISPUTE_MARGIN);

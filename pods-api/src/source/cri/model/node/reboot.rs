@@ -75,8 +75,8 @@ impl ModelNode {
         }
     }
 
-    /// Checks that no container of an earlier boot is shown as running. Without the runtime, the server can know that
-    /// only of the containers that it has saved.
+    /// Checks that no container of an earlier boot is shown as running. Without the runtime, the server can
+    /// know that only of the containers that it has saved.
     pub(super) fn check_boot(&mut self) -> Checked {
         self.boot.saved_in = self.runtime.boot;
         let is_known = |id: &&str| self.server.has_read_pod || self.boot.interrupted.contains(*id);

@@ -1,5 +1,5 @@
-//! Sends the requests that Vector's source `kubernetes_logs` sends by default, with the same library. Prints what it
-//! gets, in the format that `agents/README.md` describes.
+//! Sends the requests that Vector's source `kubernetes_logs` sends by default, with the same library. Prints
+//! what it gets, in the format that `agents/README.md` describes.
 //!
 //! usage: VECTOR_SELF_NODE_NAME=NODE vector
 

@@ -1,8 +1,8 @@
 //! Real programs that act on pods do the same with and without the label.
 //!
-//! kopf patches a pod with the resource version from its watch. stern asks for a log as soon as its watch shows a new
-//! container. While a postStart hook runs, the kubelet would still answer with the log of the previous one. kr8s only
-//! reads: it waits for a label, in the view `cluster`.
+//! kopf patches a pod with the resource version from its watch. stern asks for a log as soon as its watch
+//! shows a new container. While a postStart hook runs, the kubelet would still answer with the log of the
+//! previous one. kr8s only reads: it waits for a label, in the view `cluster`.
 
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE};
 use serde_json::json;

@@ -33,7 +33,8 @@ pub(super) fn start<const N: usize>(cluster: &Cluster, programs: [&'static str; 
         let view = descriptions[program]["view"].as_str().unwrap_or("node");
         let ([moved, unmoved], mut description) = (names(program), descriptions[program].clone());
         items.extend(objects(&moved, &json!({"pods-api/view": view}), &description));
-        // In the outage, this probe would start a crash loop. Its backoff then delays a later restart by minutes.
+        // In the outage, this probe would start a crash loop. Its backoff then delays a later restart by
+        // minutes.
         description["spec"]["containers"][0].as_object_mut().unwrap().remove("livenessProbe");
         items.extend(objects(&unmoved, &json!({}), &description));
     }

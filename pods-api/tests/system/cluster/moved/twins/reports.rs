@@ -11,7 +11,8 @@ use crate::cluster::moved::objects;
 /// The names of the API server, as a pattern of curl.
 const NAMES: &str = "kubernetes{,.default,.default.svc,.default.svc.cluster.local}";
 
-/// The times of conditions. The rules `transition-times` and `missed-transitions` allow earlier and later ones.
+/// The times of conditions. The rules `transition-times` and `missed-transitions` allow earlier and later
+/// ones.
 const TRANSITION_TIMES: [&str; 4] = [
     "kube_pod_status_container_ready_time{",
     "kube_pod_status_initialized_time{",
@@ -19,7 +20,8 @@ const TRANSITION_TIMES: [&str; 4] = [
     "kube_pod_status_scheduled_time{",
 ];
 
-/// A static pod has its own UID and time of creation, and lacks the fields that the API server adds to its mirror.
+/// A static pod has its own UID and time of creation, and lacks the fields that the API server adds to its
+/// mirror.
 const OF_STATIC_PODS: [&str; 8] = [
     "/metadata/uid ",
     "/k8s.pod.uid ",

@@ -22,7 +22,8 @@ pub(super) fn ends() -> Vec<Scenario> {
             object: Some(job),
             play: |pod| {
                 pod.sees("deleted");
-                // The job controller now removes the pod's finalizer. The kubelet still reports the finalizer.
+                // The job controller now removes the pod's finalizer. The kubelet still reports the
+                // finalizer.
                 pod.we_show("without a finalizer", |pod| {
                     let has_ended = pod.status.as_ref().is_some_and(|status| status.phase() == "Succeeded");
                     has_ended && pod.metadata.as_ref().is_some_and(|metadata| metadata.finalizers.is_empty())
@@ -57,17 +58,17 @@ pub(super) fn ends() -> Vec<Scenario> {
             "memory",
             json!({
                 "restartPolicy": "Never",
-                // This container raises the limit of the whole pod. With a limit of 20 MiB for both, the pod could
-                // reach it before the main container does, and the runtime would report `Error`.
+                // This container raises the limit of the whole pod. With a limit of 20 MiB for both, the pod
+                // could reach it before the main container does, and the runtime would report `Error`.
                 "initContainers": [{
                     "name": "first",
                     "command": sh("true"),
                     "resources": {"limits": {"memory": "100Mi"}},
                 }],
                 "containers": [{
-                    // The runtime notices who killed the process only if it already watches the memory of the container,
-                    // and if that is before the container ends. Otherwise the reason is `Error`. While many pods start,
-                    // this can take more than 5 s.
+                    // The runtime notices who killed the process only if it already watches the memory of the
+                    // container, and if that is before the container ends. Otherwise the reason is `Error`.
+                    // While many pods start, this can take more than 5 s.
                     "command": sh(&format!("{}; tail /dev/zero; sleep 30; exit 137", wait_for("fill"))),
                     "resources": {"limits": {"memory": "20Mi"}},
                 }],
