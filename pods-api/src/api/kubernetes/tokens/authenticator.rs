@@ -5,6 +5,7 @@
 
 use std::io::{self, Write as _};
 use std::net::IpAddr;
+use std::panic::UnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -82,6 +83,9 @@ pub struct Authenticator {
     reviews: Reviews,
     missing_rights: Arc<MissingRights>,
 }
+
+// Released programs can depend on this, and the field `api_server` would take it away.
+impl UnwindSafe for Authenticator {}
 
 impl Authenticator {
     /// Reads the keys and the host token that an earlier process has saved. Creates the host token if there
