@@ -123,7 +123,7 @@ impl ApiFaults {
 
     /// Starts a forwarded get on a new connection.
     fn poll(&self, polls: &mut JoinSet<anyhow::Result<Bytes>>) {
-        polls.spawn_on(fetch(self.pods_api.clone(), self.tokens.writer.clone(), FORWARDED), &self.runtime);
+        polls.spawn_on(fetch(self.pods_api.clone(), self.tokens.starter.clone(), FORWARDED), &self.runtime);
     }
 
     /// Makes the API server answer new requests of the node and of the agents with 429, for up to a minute.
@@ -180,9 +180,9 @@ impl ApiFaults {
 
     /// Fails if an agent could not start with a token that the server has not seen.
     pub(super) fn check_new_token(&mut self, node: &TestNode) -> anyhow::Result<()> {
-        let old = std::mem::replace(&mut self.tokens.writer, new_token(node)?);
+        let old = std::mem::replace(&mut self.tokens.starter, new_token(node)?);
         let checked = self.check_agent().context("with a new token");
-        self.tokens.writer = old;
+        self.tokens.starter = old;
         checked
     }
 
@@ -204,7 +204,7 @@ impl ApiFaults {
     /// Fails if the port is closed, or if an agent that starts now gets less there than from the API server.
     pub(super) fn check_agent_is_no_worse_off(&self) -> anyhow::Result<()> {
         let start = || {
-            let connect = self.pods_api.connect(ClientKind::Json, &self.tokens.writer);
+            let connect = self.pods_api.connect(ClientKind::Json, &self.tokens.starter);
             self.runtime.block_on(async { timeout(TIMEOUT / 2, connect).await.context("connecting")? })?;
             for path in ["/version", "/api/v1/pods?resourceVersion=0"] {
                 if self.get(&self.api_server, path).is_err() {
@@ -218,14 +218,14 @@ impl ApiFaults {
     }
 
     fn get(&self, server: &TlsEndpoint, path: &str) -> anyhow::Result<()> {
-        self.runtime.block_on(fetch(server.clone(), self.tokens.writer.clone(), path))?;
+        self.runtime.block_on(fetch(server.clone(), self.tokens.starter.clone(), path))?;
         Ok(())
     }
 }
 
-/// Creates another token of the agent that may write pods.
+/// Creates another token of the agent that starts.
 fn new_token(node: &TestNode) -> anyhow::Result<String> {
-    let create = ["create", "token", "agent", "--bound-object-kind=Pod", "--bound-object-name", LASTING[0]];
+    let create = ["create", "token", "agent", "--bound-object-kind=Pod", "--bound-object-name", LASTING[3]];
     Ok(node.kubectl(&create)?.trim().to_owned())
 }
 

@@ -16,8 +16,10 @@ use crate::generate::Random;
 use crate::load::{API_SERVER, ApiConnection, ClientKind, TlsEndpoint};
 
 /// The pods that are never deleted. They are moved agents, with these service accounts and views.
-pub(super) const LASTING: [&str; 3] = ["lasting-node", "lasting-cluster", "lasting-reader"];
-const AGENTS: [(&str, &str); 3] = [("agent", "node"), ("agent", "cluster"), ("reader", "node")];
+pub(super) const LASTING: [&str; 4] =
+    ["lasting-node", "lasting-cluster", "lasting-reader", "lasting-starter"];
+const AGENTS: [(&str, &str); 4] =
+    [("agent", "node"), ("agent", "cluster"), ("reader", "node"), ("agent", "node")];
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// The names that other pods take turns with. So a new pod can have the name of one that still terminates.
@@ -58,6 +60,9 @@ pub(super) struct AgentTokens {
     pub(super) forwarded: String,
     /// It has the view `node`, and may only read pods. So it reads from the cache.
     pub(super) reader: String,
+    /// It is like `writer`, but has no watch, so it stands for an agent that starts. A watch can give an agent
+    /// newer pods than the cache has, and pods-api then refuses its lists in an outage.
+    pub(super) starter: String,
 }
 
 #[derive(Clone)]
@@ -121,8 +126,12 @@ impl Churn {
         let agent_token = |index: usize| {
             token(&[AGENTS[index].0, "--bound-object-kind=Pod", "--bound-object-name", LASTING[index]])
         };
-        let tokens =
-            AgentTokens { writer: agent_token(0)?, forwarded: agent_token(1)?, reader: agent_token(2)? };
+        let tokens = AgentTokens {
+            writer: agent_token(0)?,
+            forwarded: agent_token(1)?,
+            reader: agent_token(2)?,
+            starter: agent_token(3)?,
+        };
 
         let manifest = node.path("/etc/kubernetes/manifests/static.json");
         let changer = Changer {

@@ -156,6 +156,8 @@ pub(crate) fn soak(options: &SoakOptions) -> anyhow::Result<()> {
 impl Soak<'_> {
     fn run(&mut self, mut plan: FaultPlan, summary: &mut SoakSummary) -> anyhow::Result<()> {
         summary.moments.push(self.quiet_moment()?);
+        // Only a known agent can start in an outage.
+        self.api.check_agent()?;
         while self.started.elapsed() < self.duration {
             let may_replace_server =
                 self.duration < LONG || self.started.elapsed() < self.duration.mul_f64(WITH_NEW_SERVERS);
