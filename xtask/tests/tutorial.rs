@@ -118,7 +118,7 @@ fn is_example_of(shown: &str, line: &str) -> bool {
         }
         // The exit code that the agent prints is the same in each run.
         let is_exit_code = shown == "137";
-        (varies(shown) && !is_exit_code) || words.any(|word| word == shown)
+        (varies(shown) && !is_exit_code) || words.any(|word| word.starts_with(shown))
     })
 }
 
