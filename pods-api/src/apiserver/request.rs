@@ -134,21 +134,15 @@ impl ResponseBody {
     }
 
     /// Reads the whole body, up to `limit` bytes.
-    pub(crate) async fn read_to_end(self, limit: usize) -> Result<Bytes, ApiServerError> {
-        let body = self.read_up_to(limit).await?;
-        Ok(body.ok_or_else(|| MalformedResponse::new(format!("it is longer than {limit} bytes")))?)
-    }
-
-    /// Reads the whole body. Returns `None` if it is longer than `limit` bytes.
-    pub(super) async fn read_up_to(mut self, limit: usize) -> Result<Option<Bytes>, ApiServerError> {
+    pub(crate) async fn read_to_end(mut self, limit: usize) -> Result<Bytes, ApiServerError> {
         let mut body = BytesMut::new();
         while let Some(piece) = self.next_piece(RESPONSE_TIMEOUT).await? {
             if body.len() + piece.len() > limit {
-                return Ok(None);
+                return Err(MalformedResponse::new(format!("it is longer than {limit} bytes")).into());
             }
             body.extend_from_slice(&piece);
         }
-        Ok(Some(body.freeze()))
+        Ok(body.freeze())
     }
 }
 
