@@ -46,8 +46,7 @@ impl Pipeline {
         let revisions = RevisionMark::new(config.state_directory.clone(), SystemTime::now());
         let store_config = store_config(config, &node, revisions.first());
 
-        // The store tells each change to the watches, to the timeline of the Kubernetes API, and to the
-        // saver.
+        // The store notifies the watches, the timeline of the Kubernetes API and the saver of each change.
         let serves_kubernetes_api = config.kubernetes_socket.is_some();
         let (timeline, recorder) = serves_kubernetes_api.then(|| PodTimeline::new(revisions.first())).unzip();
         let (saver, unsaved) = SaverWaker::new();

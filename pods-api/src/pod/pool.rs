@@ -22,8 +22,8 @@ use crate::util::lock;
 #[derive(Debug, Default)]
 pub(crate) struct PodPool(Mutex<Buffers>);
 
-/// By the UID and the length of the pod. The length tells most versions of a pod apart, and needs no hash of
-/// its bytes.
+/// The key is the UID and the length of the pod. Most versions of a pod differ in length, so the key needs no
+/// hash of its bytes.
 type Buffers = HashMap<(PodUid, usize), Weak<Vec<u8>>>;
 
 /// A buffer of [`encode_buffer`], which ends with the pod.

@@ -17,7 +17,7 @@ const PEAK_PERCENT: u64 = 250;
 /// The least that a server without pods needs, once the kernel has reclaimed the pages of its binary.
 pub(crate) const RESERVED_BYTES: u64 = 8 * MIB;
 
-/// A list may take this part of the other memory, because an ordinary list is in memory beside its pods.
+/// A list may take this part of the other memory, because its pods can be in memory beside the old ones.
 /// That is more than a restart is sure to hold: the peak above is the worst case, and a server that could
 /// serve the pods must not refuse them.
 const LIST_PERCENT: u64 = 50;

@@ -42,7 +42,7 @@ struct PodSource<S> {
     cluster: ClusterIdentity,
 }
 
-/// What tells one cluster from another. A field is `None` until it is known.
+/// The values that identify a cluster. A field is `None` until it is known.
 #[derive(Default)]
 struct ClusterIdentity {
     /// The checksum of the CA certificates.
@@ -332,7 +332,7 @@ impl<S: FnMut(Update)> PodSource<S> {
         self.report.restarts[reason as usize] += 1;
         self.report.next_attempt = Some(next_attempt.into());
 
-        // These reasons only call for a new watch. They are no outage, so the store is not told.
+        // After these reasons, a new watch is enough. They are no outage, so the store is not notified.
         let is_routine =
             matches!(reason, RestartReason::Closed | RestartReason::Silent | RestartReason::Expired);
         if is_routine {
