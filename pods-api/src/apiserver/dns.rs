@@ -2,9 +2,11 @@
 //! connect.
 //!
 //! A connection starts a DNS lookup, or shares the one that runs. If that is slow or fails, the connection
-//! uses the last answer. It tries the addresses in turn, also those that arrive meanwhile. An address that
-//! has failed comes last. An attempt includes the TLS handshake, because an old address can belong to another
-//! server.
+//! uses the last answer. It tries the addresses in the order of the answer, and also those that arrive
+//! meanwhile. An attempt includes the TLS handshake, because an old address can belong to another server.
+//!
+//! An address that has failed keeps its place, so that it gets connections again as soon as it is back. Its
+//! failure only shortens the wait before the next address is tried beside it.
 //!
 //! The answers are global, because clients are created anew whenever a file of the credentials changes.
 
@@ -35,6 +37,9 @@ const HEAD_START: Duration = Duration::from_millis(200);
 /// How long an attempt runs before the next address is tried beside it. RFC 8305 has 250 ms for TCP alone.
 /// That would multiply the handshakes at a busy API server.
 const ATTEMPT_DELAY: Duration = Duration::from_secs(1);
+
+/// The same for an address that has failed. If it is back, it is this far ahead of the next one, and wins.
+const FAILED_ATTEMPT_DELAY: Duration = Duration::from_millis(25);
 
 /// The C library waits 5 s for a dead name server, once for each search domain.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -71,7 +76,7 @@ pub(crate) struct DnsProblem {
 struct HostState {
     /// The answer of the last lookup that has succeeded.
     addresses: Vec<SocketAddr>,
-    /// The addresses whose last attempt has failed or was slow. The latest failure is last.
+    /// The addresses whose last attempt has failed or was slow.
     failed: Vec<SocketAddr>,
     /// When each running lookup has started. The oldest is first.
     running: Vec<Instant>,
@@ -117,7 +122,8 @@ impl Host {
         attempt: impl Fn(SocketAddr) -> F,
     ) -> Result<S, BoxError>
     where
-        F: Future<Output = Result<S, BoxError>>,
+        S: Send + 'static,
+        F: Future<Output = Result<S, BoxError>> + Send + 'static,
     {
         if let Ok(address) = self.name.parse::<IpAddr>() {
             let connected = timeout(CONNECT_TIMEOUT, attempt((address, 0).into())).await;
@@ -137,14 +143,15 @@ impl Host {
     /// one has failed or is slow, and a slow one goes on. Fails at `deadline`, or when all addresses have
     /// failed and the lookup that started at `lookup` has ended.
     async fn try_addresses<S, F>(
-        &self,
+        self: Arc<Self>,
         attempt: impl Fn(SocketAddr) -> F,
         lookup: Instant,
         mut states: watch::Receiver<HostState>,
         deadline: Instant,
     ) -> Result<S, BoxError>
     where
-        F: Future<Output = Result<S, BoxError>>,
+        S: Send + 'static,
+        F: Future<Output = Result<S, BoxError>> + Send + 'static,
     {
         let mut attempts = FuturesUnordered::new();
         let mut tried = Vec::new();
@@ -164,7 +171,7 @@ impl Host {
                 attempts.push(async move { (address, connecting.await) });
                 tried.push(address);
                 awaited = Some(address);
-                slow_at = Instant::now() + ATTEMPT_DELAY;
+                slow_at = Instant::now() + states.borrow().attempt_delay(address, &tried);
             }
             if attempts.is_empty() && !awaits_lookup {
                 break;
@@ -174,6 +181,9 @@ impl Host {
                 Some((address, result)) = attempts.next() => match result {
                     Ok(stream) => {
                         self.record_success(address);
+                        if !attempts.is_empty() {
+                            tokio::spawn(timeout(ATTEMPT_DELAY, self.record_late_successes(attempts)));
+                        }
                         return Ok(stream);
                     }
                     Err(error) => {
@@ -195,6 +205,19 @@ impl Host {
             }
         }
         Err(self.explain(lookup, errors))
+    }
+
+    /// Lets the attempts that have lost go on. Otherwise, a distant address that is back would lose each
+    /// time, and stay failed.
+    async fn record_late_successes<S>(
+        self: Arc<Self>,
+        mut attempts: FuturesUnordered<impl Future<Output = (SocketAddr, Result<S, BoxError>)>>,
+    ) {
+        while let Some((address, result)) = attempts.next().await {
+            if result.is_ok() {
+                self.record_success(address);
+            }
+        }
     }
 
     /// Starts a lookup, unless a recent one is running. Returns the start of the lookup that a new connection
@@ -227,8 +250,9 @@ impl Host {
 
     fn record_failure(&self, address: SocketAddr) {
         self.update_quietly(|state| {
-            state.failed.retain(|other| *other != address);
-            state.failed.push(address);
+            if !state.failed.contains(&address) {
+                state.failed.push(address);
+            }
         });
     }
 
@@ -310,17 +334,22 @@ impl HostState {
         self.last_lookup = Some(EndedLookup { started, ended: Instant::now(), error });
     }
 
-    /// Prefers an address that has not failed. Changes the IP family after a failure, because a node can lack
-    /// one.
+    /// Returns the first address that the connection has not tried. Changes the IP family after each attempt,
+    /// because a node can lack one.
     fn next_address(&self, tried: &[SocketAddr]) -> Option<SocketAddr> {
-        let last_failure = tried.last().or(self.failed.last());
         let untried = self.addresses.iter().copied().filter(|address| !tried.contains(address));
-        untried.min_by_key(|address| {
-            // `None` is the least, and then comes the address whose failure is the oldest.
-            let failure = self.failed.iter().position(|failed| failed == address);
-            let is_same_family = last_failure.is_some_and(|last| last.is_ipv4() == address.is_ipv4());
-            (failure, is_same_family)
-        })
+        untried.min_by_key(|address| tried.last().is_some_and(|last| last.is_ipv4() == address.is_ipv4()))
+    }
+
+    /// How long the attempt at `address` runs alone. If all others have failed, too, the API servers may only
+    /// be busy, and more handshakes would not help.
+    fn attempt_delay(&self, address: SocketAddr, tried: &[SocketAddr]) -> Duration {
+        let is_better = |other: &SocketAddr| !tried.contains(other) && !self.failed.contains(other);
+        if self.failed.contains(&address) && self.addresses.iter().any(is_better) {
+            FAILED_ATTEMPT_DELAY
+        } else {
+            ATTEMPT_DELAY
+        }
     }
 }
 

@@ -73,15 +73,23 @@ impl Network {
     /// Connects while the server has the address `server`. Returns how long that took.
     async fn connect(&self, server: &str, elsewhere: Elsewhere) -> Result<Duration, String> {
         let started = Instant::now();
+        let server = address(server);
         let attempt = |tried| async move {
             match elsewhere {
-                _ if tried == address(server) => Ok(()),
+                _ if tried == server => Ok(()),
                 Elsewhere::Refusal => Err("refused".into()),
                 Elsewhere::Silence => pending().await,
             }
         };
         self.host.clone().connect(attempt).await.map_err(|error| error.to_string())?;
         Ok(started.elapsed())
+    }
+
+    /// Connects while all addresses answer, [`OLD`] after `old` and the others after `new`. Returns the
+    /// address of the connection.
+    async fn connect_to_any(&self, old: Duration, new: Duration) -> SocketAddr {
+        let attempt = |tried| sleep(if tried == address(OLD) { old } else { new }).map(move |()| Ok(tried));
+        self.host.clone().connect(attempt).await.unwrap()
     }
 
     fn problem(&self) -> (String, bool) {
@@ -138,16 +146,55 @@ async fn changed_address_costs_no_more_than_its_lookup() {
 async fn dead_address_is_waited_for_once() {
     let network = Network::new(Duration::ZERO, &[OLD, NEW]);
     assert_eq!(network.connect(NEW, Elsewhere::Silence).await, Ok(ATTEMPT_DELAY));
-    assert_eq!(network.connect(NEW, Elsewhere::Silence).await, Ok(Duration::ZERO));
-    assert_eq!(network.connect(OLD, Elsewhere::Silence).await, Ok(ATTEMPT_DELAY), "it can come back");
-    assert_eq!(network.connect(OLD, Elsewhere::Silence).await, Ok(Duration::ZERO));
+    for _ in 0..10 {
+        assert_eq!(network.connect(NEW, Elsewhere::Silence).await, Ok(FAILED_ATTEMPT_DELAY));
+        sleep(60 * SECOND).await;
+    }
+    assert_eq!(network.connect(OLD, Elsewhere::Silence).await, Ok(Duration::ZERO), "it can come back");
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_server_gets_the_next_connection_for_which_dns_names_it_first() {
+    let handshake = SECOND / 10;
+    for elsewhere in [Elsewhere::Refusal, Elsewhere::Silence] {
+        let network = Network::new(Duration::ZERO, &[OLD, NEW]);
+        network.connect(NEW, elsewhere).await.unwrap();
+        network.answer(Duration::ZERO, &[NEW, OLD]);
+        network.connect(OLD, elsewhere).await.unwrap();
+
+        for order in [[NEW, OLD], [OLD, NEW], [NEW, OLD]] {
+            network.answer(Duration::ZERO, &order);
+            assert_eq!(
+                network.connect_to_any(handshake, handshake).await,
+                address(order[0]),
+                "{elsewhere:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_server_that_is_back_loses_only_once() {
+    let network = Network::new(Duration::ZERO, &[OLD, NEW]);
+    network.connect(NEW, Elsewhere::Silence).await.unwrap();
+    for expected in [NEW, OLD] {
+        assert_eq!(network.connect_to_any(SECOND / 2, Duration::ZERO).await, address(expected));
+        sleep(SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_failure_of_all_addresses_each_attempt_has_its_full_time() {
+    let network = Network::new(Duration::ZERO, &[OLD, NEW]);
+    network.connect("192.0.2.3", Elsewhere::Refusal).await.unwrap_err();
+    assert_eq!(network.connect_to_any(SECOND / 2, Duration::ZERO).await, address(OLD));
 }
 
 #[tokio::test(start_paused = true)]
 async fn dead_ip_family_costs_one_attempt() {
     let network = Network::new(Duration::ZERO, &["2001:db8::1", "2001:db8::2", "2001:db8::3", NEW]);
     assert_eq!(network.connect(NEW, Elsewhere::Silence).await, Ok(ATTEMPT_DELAY));
-    assert_eq!(network.connect(NEW, Elsewhere::Silence).await, Ok(Duration::ZERO));
+    assert_eq!(network.connect(NEW, Elsewhere::Silence).await, Ok(FAILED_ATTEMPT_DELAY));
 }
 
 #[tokio::test(start_paused = true)]
