@@ -25,7 +25,7 @@ pub(super) fn check() -> Option<ReadinessCheck> {
     let offset = clock::offset_seconds().filter(|offset| offset.unsigned_abs() > MAX_OFFSET_SECONDS)?;
     let detail = format!(
         "two clocks differ: the node's is {} s {} the header Date from the API server, which a proxy can write; \
-         the API server decides about tokens on which they disagree; check the time synchronisation of the node, \
+         the API server decides about tokens that one of them calls expired; check the time synchronisation of the node, \
          the control plane and any proxy",
         offset.unsigned_abs(),
         if offset > 0 { "ahead of" } else { "behind" }

@@ -3,21 +3,23 @@
 //!
 //! Pods in the host's network have the same address. So each pod of this node that a token names has a limit
 //! of its own at an address, and a token that the API server has rejected no longer counts for its pod.
-//! Requests that send the same token at the same time share one question.
+//! Requests that send the same token at the same time share one question. That runs in a task, so a caller
+//! that gives up finds the answer at its next attempt.
 //!
 //! Only the thread `http` uses this, and it holds no lock while it waits.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
-use tokio::sync::OnceCell;
+use tokio::sync::watch;
 
-use super::token::{TokenError, digest_of};
+use super::token::TokenError;
 use crate::pod::PodUid;
 use crate::util::lock;
+use crate::util::supervisor::isolated;
 
 /// How often the API server is asked about the tokens of one sender: once a second, after a burst of 20.
 const REVIEWS: Quota = Quota::per_second(NonZeroU32::MIN).allow_burst(NonZeroU32::new(20).expect("not zero"));
@@ -25,19 +27,41 @@ const REVIEWS: Quota = Quota::per_second(NonZeroU32::MIN).allow_burst(NonZeroU32
 /// From this number of senders on, those that have not sent a token for a while are forgotten.
 const MAX_SENDERS: usize = 1024;
 
+/// How many reviews of one address can run at a time. A sender can name each pod of the node.
+const MAX_PENDING_PER_ADDRESS: usize = 256;
+
 /// How many rejected tokens are kept.
 const MAX_REJECTED: usize = 128;
 
 type Digest = [u8; 32];
-type Verdict = Result<(), TokenError>;
+pub(super) type Verdict = Result<(), TokenError>;
 
 /// The questions to the API server.
 pub(super) struct Reviews {
     limits: DefaultKeyedRateLimiter<(IpAddr, Option<PodUid>)>,
-    /// The questions for whose answers requests wait.
-    pending: Mutex<HashMap<Digest, Weak<OnceCell<Verdict>>>>,
+    /// The reviews that run, and some that have ended.
+    pending: Mutex<HashMap<Digest, PendingReview>>,
     /// The tokens that the API server has rejected, with the reason. The oldest is first.
     rejected: Mutex<VecDeque<(Digest, TokenError)>>,
+}
+
+/// A review that has started.
+#[derive(Clone)]
+pub(super) struct PendingReview {
+    address: IpAddr,
+    /// The task of the review sends its verdict, and then drops the sender.
+    verdict: watch::Receiver<Option<Verdict>>,
+}
+
+impl PendingReview {
+    pub(super) async fn verdict(mut self) -> Verdict {
+        let sent = self.verdict.wait_for(Option::is_some).await.ok().and_then(|verdict| verdict.clone());
+        sent.unwrap_or_else(|| Err(TokenError::Undecided("the review has failed; try again".to_owned())))
+    }
+
+    fn is_running(&self) -> bool {
+        self.verdict.has_changed().is_ok()
+    }
 }
 
 impl Default for Reviews {
@@ -47,47 +71,40 @@ impl Default for Reviews {
 }
 
 impl Reviews {
-    /// Decides about a token by `review`, which asks the API server. `pod` is the pod that the token names,
-    /// if it is on this node. Beyond the sender's limit, returns the last rejection of the token, or else
-    /// `limited`.
-    pub(super) async fn decide(
-        &self,
-        token: &str,
+    /// Starts `review`, which asks the API server about the token with this digest, unless such a review runs
+    /// already. `pod` is the pod that the token names, if it is on this node. `None` beyond the sender's
+    /// limit.
+    pub(super) fn start(
+        self: &Arc<Self>,
+        digest: Digest,
         address: IpAddr,
         pod: Option<&PodUid>,
-        review: impl Future<Output = Verdict>,
-        limited: impl FnOnce() -> TokenError,
-    ) -> Verdict {
-        let digest = digest_of(token);
-        let ask = async {
-            // A rejected token can become valid: the API server may not have known its pod yet.
-            let rejection = self.rejection(&digest);
-            // A rejected token counts for its address alone, and not for the pod that it names.
-            let charged_pod = if rejection.is_none() { pod } else { None };
-            if !self.may_ask(address, charged_pod) {
-                return Err(rejection.unwrap_or_else(limited));
-            }
-            let verdict = review.await;
-            self.record(digest, &verdict);
-            verdict
-        };
-
-        // Requests with the same token share one question. If the request that asks is cancelled, one of
-        // those that wait asks instead.
-        let question = self.question(digest);
-        question.get_or_init(|| ask).await.clone()
-    }
-
-    /// Returns the pending question about a token, or a new one.
-    fn question(&self, digest: Digest) -> Arc<OnceCell<Verdict>> {
+        review: impl Future<Output = Verdict> + Send + 'static,
+    ) -> Option<PendingReview> {
         let mut pending = lock(&self.pending);
-        if let Some(question) = pending.get(&digest).and_then(Weak::upgrade) {
-            return question;
+        pending.retain(|_, review| review.is_running());
+        if let Some(running) = pending.get(&digest) {
+            return Some(running.clone());
         }
-        pending.retain(|_, question| question.strong_count() > 0);
-        let question = Arc::default();
-        pending.insert(digest, Arc::downgrade(&question));
-        question
+
+        // A rejected token can become valid: the API server may not have known its pod yet. It counts for its
+        // address alone, and not for the pod that it names.
+        let charged_pod = if self.rejection(&digest).is_none() { pod } else { None };
+        let of_address = pending.values().filter(|review| review.address == address).count();
+        if of_address >= MAX_PENDING_PER_ADDRESS || !self.may_ask(address, charged_pod) {
+            return None;
+        }
+
+        let (sender, verdict) = watch::channel(None);
+        let reviews = self.clone();
+        tokio::spawn(isolated(async move {
+            let verdict = review.await;
+            reviews.record(digest, &verdict);
+            sender.send_replace(Some(verdict));
+        }));
+        let started = PendingReview { address, verdict };
+        pending.insert(digest, started.clone());
+        Some(started)
     }
 
     fn may_ask(&self, address: IpAddr, pod: Option<&PodUid>) -> bool {
@@ -97,7 +114,8 @@ impl Reviews {
         self.limits.check_key(&(address, pod.cloned())).is_ok()
     }
 
-    fn rejection(&self, digest: &Digest) -> Option<TokenError> {
+    /// Why the API server has rejected this token, if that was its last answer.
+    pub(super) fn rejection(&self, digest: &Digest) -> Option<TokenError> {
         lock(&self.rejected).iter().find(|(known, _)| known == digest).map(|(_, error)| error.clone())
     }
 

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use kube_client::{Client, Config};
 use serde_json::{Value, json};
@@ -168,7 +169,7 @@ async fn unknown_key_is_requested_at_most_once_a_minute() {
         invalid(verify(&authenticator, &new.token("u-1")).await);
     }
     assert_eq!((server.key_requests(), server.reviews()), (1, 3));
-    *authenticator.keys_requested.lock().await = None;
+    *authenticator.keys.requested.lock().await = None;
     assert_eq!(verify(&authenticator, &new.token("u-1")).await, Ok(()));
     assert_eq!((server.key_requests(), server.reviews()), (2, 3));
     invalid(verify(&authenticator, &old.token("u-1")).await);
@@ -242,6 +243,31 @@ async fn concurrent_requests_with_a_new_token_need_one_review() {
     assert_eq!((outcomes, server.reviews()), (vec![Ok(()); 60], 2));
 }
 
+/// Lets a caller give up as soon as it would have to wait, again and again. Returns the first verdict.
+async fn verify_impatiently(authenticator: &Authenticator, text: &str) -> Result<(), TokenError> {
+    for _ in 0..6_000 {
+        if let Some(verdict) = verify(authenticator, text).now_or_never() {
+            return verdict;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("each attempt has had to wait");
+}
+
+#[tokio::test]
+async fn caller_that_gives_up_cancels_neither_the_review_nor_the_request_for_the_keys() {
+    let issuer = TokenIssuer::new("k1");
+    for (own_token, key_requests_and_reviews) in [(None, (0, 1)), (Some(issuer.token("own")), (1, 0))] {
+        let directory = tempfile::tempdir().unwrap();
+        let server = TokenApiServer::start(&[&issuer]);
+        let authenticator = authenticator(directory.path(), &server, own_token);
+        let token = issuer.token("u-1");
+        server.accept(&token, "u-1");
+        assert_eq!(verify_impatiently(&authenticator, &token).await, Ok(()));
+        assert_eq!((server.key_requests(), server.reviews()), key_requests_and_reviews);
+    }
+}
+
 #[tokio::test]
 async fn missing_rights_are_reported_until_they_are_granted() {
     let (issuer, directory) = (TokenIssuer::new("k1"), tempfile::tempdir().unwrap());
@@ -257,8 +283,8 @@ async fn missing_rights_are_reported_until_they_are_granted() {
     );
 
     server.grant_rights(true);
-    assert_eq!(authenticator.check_right_to_review().await, Some(true));
-    *authenticator.keys_requested.lock().await = None;
+    assert_eq!(authenticator.requests.check_right_to_review().await, Some(true));
+    *authenticator.keys.requested.lock().await = None;
     assert_eq!(verify(&authenticator, &issuer.token("u-1")).await, Ok(()));
     assert_eq!(missing(), "");
 }

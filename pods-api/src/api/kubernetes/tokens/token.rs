@@ -94,8 +94,9 @@ impl<'a> ServiceAccountToken<'a> {
 
     /// Checks that the token has begun and has not expired at `now`, give or take [`CLOCK_SKEW`].
     pub(super) fn check_times(&self, now: SystemTime) -> Result<(), TokenError> {
-        let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-        if self.expires.saturating_add(CLOCK_SKEW.as_secs()) <= now {
+        let has_expired = self.has_expired(now);
+        let now = seconds_since_1970(now);
+        if has_expired {
             return Err(TokenError::invalid(format!(
                 "the token expired {} s ago; read its file again, which Kubernetes keeps up to date",
                 now - self.expires
@@ -108,6 +109,10 @@ impl<'a> ServiceAccountToken<'a> {
             )));
         }
         Ok(())
+    }
+
+    pub(super) fn has_expired(&self, now: SystemTime) -> bool {
+        self.expires.saturating_add(CLOCK_SKEW.as_secs()) <= seconds_since_1970(now)
     }
 
     /// The value of the header `Authorization` for this token.
@@ -128,10 +133,9 @@ impl<'a> ServiceAccountToken<'a> {
 
     /// Whether the token can belong to a pod of this node that the server has not received yet.
     pub(crate) fn may_be_new_on(&self, node: &NodeName, now: SystemTime) -> bool {
-        let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
         match &self.node {
             Some(named) => named == node,
-            None => now.saturating_sub(self.begins) < NEW_FOR.as_secs(),
+            None => seconds_since_1970(now).saturating_sub(self.begins) < NEW_FOR.as_secs(),
         }
     }
 
@@ -197,6 +201,10 @@ impl TokenOrigin {
 
 pub(super) fn digest_of(token: &str) -> [u8; 32] {
     digest(&SHA256, token.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
+}
+
+fn seconds_since_1970(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 fn decode(part: &str) -> Option<Value> {

@@ -112,6 +112,23 @@ fn api_server_decides_about_tokens_whichever_clock_is_wrong() {
 }
 
 #[test]
+fn slow_clock_causes_no_review() {
+    // The API server's clock is ahead of the node's, or a proxy's is behind.
+    for (date, api_server) in [(300, 300), (-300, 0)] {
+        let mut node = Node::with_pods_of_cluster();
+        node.api_server.cluster().clock_offset = date;
+        node.restart();
+        node.tls.server.wait_for_report("two clocks differ");
+        let forged = token_from(&TokenIssuer::new("k1"), api_server);
+        eventually("the keys", TIMEOUT, || node.tls.refusal(&forged).contains("signature").then_some(()));
+
+        let reviews = node.api_server.count("tokenreviews");
+        assert_eq!(node.tls.get(&token_from(&node.tls.issuer, api_server), "/livez").code, 200);
+        assert_eq!(node.api_server.count("tokenreviews"), reviews, "with Date at {date} s");
+    }
+}
+
+#[test]
 fn untimely_tokens_cause_few_reviews_and_stay_rejected() {
     let mut node = Node::with_pods_of_cluster();
     node.api_server.cluster().clock_offset = -7200;
