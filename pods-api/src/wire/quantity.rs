@@ -136,6 +136,28 @@ impl Quantity {
         }
     }
 
+    /// The value, rounded away from zero, as `Value` of Kubernetes returns it. `None` if it does not fit.
+    pub(crate) fn whole_units(&self) -> Option<i64> {
+        self.in_units_of(0)
+    }
+
+    /// The same in thousandths, as `MilliValue` returns it.
+    pub(crate) fn thousandths(&self) -> Option<i64> {
+        self.in_units_of(MILLI)
+    }
+
+    fn in_units_of(&self, unit: i64) -> Option<i64> {
+        if self.is_zero() {
+            return Some(0);
+        }
+        let mut rounded = self.clone();
+        rounded.round_away_from_zero(unit);
+        let (digits, exponent) = rounded.normalized();
+        let value: i64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
+        let factor = 10_i64.checked_pow(u32::try_from(exponent - unit).ok()?)?;
+        value.checked_mul(if self.has_minus { -factor } else { factor })
+    }
+
     /// Adds two quantities. The sum has the kind of suffix of `self`. If the sum does not fit in 128 bits,
     /// returns the greater of the two.
     #[must_use]

@@ -3,7 +3,11 @@
 //! A resize can restart a container. The kubelet's last report then has the size of the old container, and
 //! the spec has what the user wants, which the kubelet may not have granted. The runtime knows only some
 //! values: it has no memory request, for example. So both fields come whole from a report or from the spec,
-//! and the runtime's values only decide from which.
+//! and the runtime's values decide from which.
+//!
+//! The kubelet rounds when it converts a size for the runtime: `0.1Gi` becomes 107,374,183 bytes. So a size
+//! is converted in the same way before it is compared. For a running container, the kubelet reports the
+//! runtime's values, and so does this module.
 
 use pods_api_proto::runtime::v1::LinuxContainerResources;
 
@@ -18,7 +22,10 @@ const MIN_CPU_LIMIT_MILLI: i128 = 10;
 /// The smallest number of CPU shares of a cgroup. They stand for about the same number of thousandths of a
 /// CPU.
 const MIN_CPU_SHARES: i128 = 2;
+const MAX_CPU_SHARES: i128 = 262_144;
 const SHARES_PER_CPU: i128 = 1024;
+/// The smallest CPU quota of a cgroup, in microseconds.
+const MIN_CPU_QUOTA: i128 = 1000;
 
 /// The resources of a container, as one source has them.
 #[derive(Debug, Default, Clone)]
@@ -45,9 +52,42 @@ impl ContainerSize {
         Self { allocated, resources: container.resources.cloned() }
     }
 
-    /// Whether the runtime has no value that contradicts this size.
-    fn fits(&self, container: &Container) -> bool {
-        self.resources.as_ref().is_none_or(|resources| with_actual_values(resources, container) == *resources)
+    /// Whether the runtime has no value that contradicts this size. `of_pod` is `spec.resources` of the pod.
+    fn fits(&self, container: &Container, of_pod: Option<&v1::ResourceRequirements>) -> bool {
+        let Some((resources, actual)) = self.resources.as_ref().zip(container.resources.as_ref()) else {
+            return true;
+        };
+        // A container without a limit gets that of its pod, and one without a CPU request gets its limit.
+        let limit = |name| {
+            let own = quantity(&resources.limits, name).filter(|limit| !limit.is_zero());
+            own.or_else(|| quantity(&of_pod?.limits, name))
+        };
+        let milli =
+            |amount: Option<Quantity>| i128::from(amount.and_then(|it| it.thousandths()).unwrap_or(0));
+        let request = quantity(&resources.requests, "cpu").or_else(|| limit("cpu"));
+
+        let bytes = limit("memory").and_then(|limit| limit.whole_units());
+        let quota = (milli(limit("cpu")) * i128::from(actual.cpu_period) / 1000).max(MIN_CPU_QUOTA);
+        let shares = (milli(request) * SHARES_PER_CPU / 1000).clamp(MIN_CPU_SHARES, MAX_CPU_SHARES);
+
+        // The runtime has 0 or -1 for a value that is not set.
+        let memory_fits = actual.memory_limit_in_bytes <= 0 || Some(actual.memory_limit_in_bytes) == bytes;
+        let quota_fits =
+            actual.cpu_quota <= 0 || actual.cpu_period <= 0 || i128::from(actual.cpu_quota) == quota;
+        let shares_fit = actual.cpu_shares <= 0 || i128::from(actual.cpu_shares) == shares;
+
+        // The kubelet reports none of the runtime's values in a list that the spec lacks.
+        let limits_fit = resources.limits.is_empty() || (memory_fits && quota_fits);
+        let requests_fit = resources.requests.is_empty() || shares_fit;
+        limits_fit && requests_fit
+    }
+
+    /// The size as the kubelet reports it for `container`: with the runtime's values while it runs.
+    fn reported_for(mut self, container: &Container, is_running: bool) -> Self {
+        if is_running {
+            self.resources = self.resources.map(|resources| with_actual_values(&resources, container));
+        }
+        self
     }
 
     /// Whether the kubelet has granted the requests of `wanted`, and has not applied them yet.
@@ -61,21 +101,17 @@ impl ContainerSize {
 /// runtime's newest container for `spec`.
 ///
 /// The runtime knows only some of the values. So the size is taken whole from a status or from the spec, and
-/// the runtime's values only decide from which. The result is empty while no size is known.
+/// the runtime's values decide from which. The result is empty while no size is known.
 pub(super) fn size(
     context: &Context<'_>,
     spec: &SpecContainer<'_>,
     newest: &Container,
     is_running: bool,
 ) -> ContainerSize {
-    let mut spec_size = ContainerSize::of_spec(spec);
+    let spec_size = ContainerSize::of_spec(spec);
     if !context.follows_kubelet() {
-        // No report will come, so do what a kubelet does: show the spec, with the runtime's values for a
-        // running container.
-        if is_running {
-            spec_size.resources = spec_size.resources.map(|resources| with_actual_values(&resources, newest));
-        }
-        return spec_size;
+        // No report will come, so do what a kubelet does.
+        return spec_size.reported_for(newest, is_running);
     }
 
     let reported = entry::find(context.inputs.base, spec.name);
@@ -93,12 +129,14 @@ pub(super) fn size(
     // Otherwise, the container has the size of the one before, or that of the spec. Take the first candidate
     // that the runtime's values do not contradict.
     let candidates = candidate_sizes(context, spec, spec_size, reported);
-    if let Some(size) = candidates.into_iter().find(|size| size.fits(newest)) {
-        return size;
+    let of_pod = context.facts.spec.resources.as_ref();
+    if let Some(size) = candidates.into_iter().find(|size| size.fits(newest, of_pod)) {
+        return size.reported_for(newest, is_running);
     }
 
-    // If none fits, the container keeps the size that clients got last.
-    size_of_newest_in(last_served).unwrap_or_default()
+    // If none fits, the container keeps the size that clients got for it, or else that of the last report.
+    let last_size = || context.entries_of(spec.name).find_map(ContainerSize::of_entry);
+    size_of_newest_in(last_served).or_else(last_size).unwrap_or_default()
 }
 
 /// The sizes that a new container can have, the likeliest first: those that were reported and shown for its

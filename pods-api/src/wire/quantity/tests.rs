@@ -155,3 +155,19 @@ fn sum_has_the_kind_of_suffix_of_the_first_quantity() {
     assert_eq!(sum("1", "-1"), "0");
     assert_eq!(sum("1e100", "1"), "10e99", "too large for a sum");
 }
+
+#[test]
+fn integer_values_are_rounded_up() {
+    for (text, whole_units, thousandths) in [
+        ("0", Some(0), Some(0)),
+        ("0.1Gi", Some(107_374_183), Some(107_374_182_400)),
+        ("100500u", Some(1), Some(101)),
+        ("1n", Some(1), Some(1)),
+        ("-1500m", Some(-2), Some(-1_500)),
+        ("2E", Some(2_000_000_000_000_000_000), None),
+        ("1e99999", None, None),
+    ] {
+        let quantity = Quantity::parse(text).unwrap();
+        assert_eq!((quantity.whole_units(), quantity.thousandths()), (whole_units, thousandths), "{text}");
+    }
+}

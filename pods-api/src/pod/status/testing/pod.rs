@@ -123,6 +123,12 @@ impl PodBuilder {
         self
     }
 
+    /// Sets the resources of the pod as a whole.
+    pub(crate) fn pod_resources(mut self, resources: &[(&str, &str)]) -> Self {
+        self.spec().resources = Some(requirements(resources));
+        self
+    }
+
     pub(crate) fn host_network(mut self) -> Self {
         self.spec().host_network = Some(true);
         self

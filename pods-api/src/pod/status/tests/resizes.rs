@@ -95,7 +95,11 @@ fn size_of_a_new_container_is_whole_from_one_source() {
             scene(wants_less(), restarted(64)).base(report()),
             "32Mi 32Mi 64Mi",
         ),
-        ("it has a size between two resizes", scene(wants_less(), restarted(24)).base(report()), "- - -"),
+        (
+            "it has a size between two resizes, so the last report stays",
+            scene(wants_less(), restarted(24)).base(report()),
+            "32Mi 32Mi 64Mi",
+        ),
         (
             "only the request has changed, which the runtime does not show",
             scene(wants("8Mi", "64Mi"), restarted(64)).base(allocated("8Mi")),
@@ -124,4 +128,74 @@ fn size_of_a_new_container_is_whole_from_one_source() {
         ),
     ];
     check(&cases, memory);
+}
+
+/// The requests and the limits.
+fn amounts(status: &v1::PodStatus) -> String {
+    let resources = status.container_statuses[0].resources.clone().unwrap_or_default();
+    let lists = [("r", resources.requests), ("l", resources.limits)];
+    let amounts = lists.iter().flat_map(|(kind, list)| {
+        list.iter().map(move |(name, amount)| format!("{kind}.{name}={}", amount.string()))
+    });
+    amounts.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn size_is_compared_as_the_kubelet_converts_it() {
+    let runtime = |cpu_shares, cpu_quota, memory_limit_in_bytes| LinuxContainerResources {
+        cpu_shares,
+        cpu_quota,
+        cpu_period: 100_000,
+        memory_limit_in_bytes,
+        ..Default::default()
+    };
+    // The container is resized, and restarts. The last report fits none of the runtime's values.
+    let resized = |pod: PodBuilder, actual: LinuxContainerResources| {
+        let restarted = view().ready("s").exited("a", "a0", 137).running("a", "a1");
+        let old = requirements(&[("r.cpu", "7"), ("l.cpu", "7"), ("l.memory", "7")]);
+        let report = status("Running").running("a", "a0").with(|entry| entry.resources = Some(old));
+        scene(pod, restarted.with(|container| container.resources = Some(actual))).base(report)
+    };
+    let wants = |amounts| pod().regular("a").resources(amounts);
+    let in_limited_pod =
+        |amounts| wants(amounts).pod_resources(&[("l.cpu", "2"), ("l.memory", "1288490188800m")]);
+    let cases = [
+        (
+            "the limit is no whole number of bytes",
+            resized(wants(&[("l.memory", "107374182400m")]), runtime(2, 0, 107_374_183)),
+            "l.memory=107374183",
+        ),
+        (
+            "the amounts are no whole number of millicores",
+            resized(wants(&[("r.cpu", "100500u"), ("l.cpu", "200500u")]), runtime(103, 20_100, 0)),
+            "r.cpu=101m l.cpu=201m",
+        ),
+        (
+            "the amounts are too small for a cgroup",
+            resized(wants(&[("r.cpu", "1m"), ("l.cpu", "5m")]), runtime(2, 1_000, 0)),
+            "r.cpu=1m l.cpu=5m",
+        ),
+        (
+            "the request is too large for a cgroup",
+            resized(wants(&[("r.cpu", "300")]), runtime(262_144, 0, 0)),
+            "r.cpu=256",
+        ),
+        (
+            "the pod has the memory limit",
+            resized(
+                in_limited_pod(&[("r.cpu", "1"), ("l.cpu", "1")]),
+                runtime(1_024, 100_000, 1_288_490_189),
+            ),
+            "r.cpu=1 l.cpu=1 l.memory=1288490189",
+        ),
+        (
+            "the pod has the CPU limit, which is also the request",
+            resized(
+                in_limited_pod(&[("r.memory", "1Mi"), ("l.memory", "1Mi")]),
+                runtime(2_048, 200_000, 1 << 20),
+            ),
+            "r.cpu=2 r.memory=1Mi l.cpu=2 l.memory=1Mi",
+        ),
+    ];
+    check(&cases, amounts);
 }

@@ -52,7 +52,10 @@ pub(super) fn by_pod(events: impl Iterator<Item = PodEvent>) -> PodStates {
         history.is_deleted |= pod["metadata"]["deletionTimestamp"].is_string();
         history.is_removed = is_removal;
         for list in ["initContainers", "containers", "ephemeralContainers"] {
-            history.wanted_sizes.extend(items(&pod["spec"], list).filter_map(size));
+            for container in items(&pod["spec"], list) {
+                history.wanted_sizes.extend(size(container));
+                history.wanted_sizes.extend(size(&while_running(container, &pod["spec"])));
+            }
         }
         // The kubelet sends some pods without a status.
         history.statuses.extend(pod["status"]["phase"].is_string().then(|| pod["status"].take()));
@@ -208,6 +211,20 @@ fn mixed_sizes(ours: &PodHistory, reports: &[&[Value]]) -> BTreeSet<String> {
     mixed.map(|size| format!("resources from two sources: {size}")).collect()
 }
 
+/// A container of `spec` with the memory limit that the runtime gets: its own or its pod's, in whole bytes.
+fn while_running(container: &Value, spec: &Value) -> Value {
+    let mut running = container.clone();
+    let limit = [container, spec].into_iter().find_map(|it| it["resources"]["limits"]["memory"].as_str());
+    if let Some(limit) = limit
+        && container["resources"]["limits"].is_object()
+    {
+        let bytes =
+            limit.strip_suffix('m').map(|milli| milli.parse::<u64>().unwrap().div_ceil(1000).to_string());
+        running["resources"]["limits"]["memory"] = bytes.as_deref().unwrap_or(limit).into();
+    }
+    running
+}
+
 /// The name of a container with its requests and limits, from a spec or a status. `None` if it has neither.
 fn size(container: &Value) -> Option<String> {
     let mut amounts = BTreeSet::new();
@@ -265,6 +282,10 @@ fn steps_back(states: &[Value]) -> BTreeMap<&'static str, usize> {
                 new["name"] == old["name"] && new["restartCount"].as_i64() < old["restartCount"].as_i64()
             })
         };
+        let loses_size = |old: &Value| {
+            size(old).is_some()
+                && containers(new).any(|new| new["name"] == old["name"] && size(new).is_none())
+        };
         had_sandbox |= holds(old, SANDBOX);
         ips.extend(old["podIPs"].as_array());
         let has_new_ips = !ips.is_empty() && new["podIPs"].as_array().is_some_and(|new| !ips.contains(&new));
@@ -280,6 +301,7 @@ fn steps_back(states: &[Value]) -> BTreeMap<&'static str, usize> {
             ("ContainersReady", falls("ContainersReady") && !is_end),
             (SANDBOX, had_sandbox && !holds(old, SANDBOX) && holds(new, SANDBOX)),
             ("the reason of Ready", has_end_reason(old) && !has_end_reason(new)),
+            ("a container's resources", containers(old).any(loses_size)),
             ("a restart count", containers(old).any(has_more_restarts)),
         ] {
             if goes_back {

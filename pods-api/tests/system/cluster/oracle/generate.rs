@@ -98,7 +98,7 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
         "containers": regular,
         "volumes": [{"name": "runs", "emptyDir": {}}],
     });
-    let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
+    let mut manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
     let mut actions = Vec::new();
     for (action, one_in) in
         [(EditImage, 2), (Resize, 5), (AddEphemeralContainer, 6), (KillSandbox, 2), (Delete, 5)]
@@ -109,7 +109,30 @@ pub(super) fn pod(seed: u64, minor: u32) -> GeneratedPod {
     if restarts_for_resize {
         actions.push((random.u64(..ACTION_MILLIS), ResizeWithRestart));
     }
-    GeneratedPod { name, manifest, is_initialized_first: random.u8(..4) > 0, actions, scripts }
+    let is_initialized_first = random.u8(..4) > 0;
+
+    let is_resized = actions.iter().any(|(_, action)| [Resize, ResizeWithRestart].contains(action));
+    add_odd_amounts(random, &mut manifest["spec"], minor >= 34 && !is_resized);
+    GeneratedPod { name, manifest, is_initialized_first, actions, scripts }
+}
+
+/// Gives most pods amounts that are no whole number of bytes or millicores, which Kubernetes rounds.
+fn add_odd_amounts(random: &mut Rng, spec: &mut Value, may_limit_pod: bool) {
+    let resources = &mut spec["containers"][0]["resources"];
+    if random.u8(..4) == 0 {
+        return;
+    }
+    resources["requests"]["cpu"] = pick(random, &["0.0005", "0.0055", "5m"]).into();
+    resources["limits"]["cpu"] = pick(random, &["0.5005", "1.0001"]).into();
+
+    let memory = pick(random, &["0.1Gi", "1.2Gi", "100.3Mi"]);
+    if may_limit_pod && random.bool() {
+        // The containers inherit this limit.
+        spec["resources"] = json!({"requests": {"memory": "8Mi"}, "limits": {"memory": memory}});
+    } else {
+        resources["requests"]["memory"] = "8.1Mi".into();
+        resources["limits"]["memory"] = memory.into();
+    }
 }
 
 fn container(
@@ -204,4 +227,13 @@ fn first_seeds_have_a_resize_with_a_restart_and_a_start_hook_that_fails() {
 
     let mut containers = pods.iter().flat_map(|pod| pod.manifest["spec"]["containers"].as_array().unwrap());
     assert!(containers.any(|container| container["lifecycle"]["postStart"].to_string().contains("exit 1")));
+}
+
+#[test]
+fn first_seeds_have_odd_limits_of_a_container_and_of_a_pod() {
+    let specs: Vec<_> = (0..15).map(|seed| pod(seed, 37).manifest["spec"].take()).collect();
+    let is_odd =
+        |owner: &Value| owner["resources"]["limits"]["memory"].as_str().is_some_and(|it| it.contains('.'));
+    assert!(specs.iter().any(is_odd));
+    assert!(specs.iter().any(|spec| is_odd(&spec["containers"][0])));
 }
