@@ -12,6 +12,7 @@ use std::time::SystemTime;
 use crate::access::{Policy, Rule};
 use crate::api::kubernetes::network::update_file;
 use crate::config::Config;
+use crate::state::BackgroundFile;
 
 const FILE: &str = "ruled-callers";
 
@@ -20,9 +21,11 @@ const FILE: &str = "ruled-callers";
 pub(super) fn save(config: &Config) {
     let Some(directory) = config.kubernetes_tls.as_ref().map(|tls| &tls.state_directory) else { return };
     if let Err(error) = write(directory, &config.policy) {
-        tracing::warn!(%error, "cannot save the access rules, so a standby serves nobody; free space, and restart the server");
+        tracing::warn!(%error, "cannot save the access rules, so a standby serves nobody; free space");
         // With the old rules, it could give a caller too much. An empty file needs no space.
         let _ = File::create(directory.join(FILE));
+        // This is repeated until it succeeds.
+        BackgroundFile::new(directory, FILE).save(&subjects(&config.policy));
     }
 }
 

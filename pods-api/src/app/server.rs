@@ -242,7 +242,7 @@ fn reason_to_restart(clients: &ClientServer, corrected_name: &CorrectedName) -> 
     None
 }
 
-/// Restores removed files, and keeps the saved revision current. Never returns.
+/// Restores removed files, repeats failed writes, and keeps the saved revision current. Never returns.
 async fn maintain_state_directory(save_revision: impl Fn() + Clone + Send + 'static) {
     let mut checks = every(3 * CHECK_INTERVAL);
     loop {
@@ -250,6 +250,7 @@ async fn maintain_state_directory(save_revision: impl Fn() + Clone + Send + 'sta
         let save_revision = save_revision.clone();
         let maintain = move || {
             state::restore_removed_files();
+            state::retry_failed_writes();
             save_revision();
         };
         Blocking::Disk.run(maintain).await;

@@ -26,7 +26,7 @@ mod saver;
 mod unsaved;
 mod write_gate;
 
-pub(crate) use background_file::BackgroundFile;
+pub(crate) use background_file::{BackgroundFile, retry_failed_writes};
 pub(crate) use boot::boot_id;
 pub(crate) use directory::{load_file, remove_unfinished_files, replace_file};
 pub(crate) use file::SavedPods;
