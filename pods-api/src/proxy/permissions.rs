@@ -164,8 +164,25 @@ impl Permissions {
             is_restriction_new = self.restricted.insert(wanted.resource.to_owned());
         }
 
+        let is_denial_over = is_allowed && self.last(wanted) == Some(false);
         let is_decision_new = self.insert(wanted, is_allowed, asked);
+        if is_denial_over && !self.may_have_narrow_denial(wanted.resource) {
+            // The denial had another cause, such as a binding that was missing for a moment.
+            self.restricted.remove(wanted.resource);
+        }
         is_token_new || is_restriction_new || is_decision_new
+    }
+
+    /// Whether a part of the resource is denied, or such a decision may have been evicted.
+    fn may_have_narrow_denial(&self, resource: &'static str) -> bool {
+        let broad = broad_keys(resource);
+        let mut denials = self.decisions.iter().filter(|(_, it)| !it.is_allowed && it.resource == resource);
+        self.decisions.len() >= MAX_DECISIONS || denials.any(|(key, _)| !broad.contains(key))
+    }
+
+    /// The resources for which only a decision about the very request serves in an outage.
+    pub(super) fn restricted(&self) -> impl Iterator<Item = &str> {
+        self.restricted.iter().map(String::as_str)
     }
 
     /// Whether release 0.2.0 has saved that the API server rejects a token of the account, and none has
@@ -324,6 +341,20 @@ mod tests {
             "although the denial is evicted"
         );
         assert_eq!(permissions.in_outage(&attributes("list nodes")), Some(true));
+    }
+
+    #[test]
+    fn broad_get_serves_again_when_the_last_denial_has_ended() {
+        let mut permissions = permissions(&[
+            ("get pods", true),
+            ("list pods", false),
+            ("get pods a", false),
+            ("get pods b", false),
+            ("get pods a", true),
+        ]);
+        assert_eq!(permissions.in_outage(&attributes("get pods web")), None);
+        permissions.record(&attributes("get pods b"), true, Instant::now());
+        assert_eq!(permissions.in_outage(&attributes("get pods web")), Some(true));
     }
 
     #[test]

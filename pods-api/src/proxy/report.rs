@@ -10,7 +10,7 @@ use super::accounts::{AgentPod, AgentView};
 use super::host_aliases::AliasFailure;
 use super::mode::{MODE_ANNOTATION, ModeAnnotation};
 use super::plan::{CacheState, Read, Reason, Source, Subject};
-use super::{AgentProxy, VIEW_LABEL};
+use super::{AgentProxy, VIEW_LABEL, lock};
 use crate::pod::injection::Injection;
 use crate::pod::{Record, Snapshot};
 use crate::service::{CheckState, ReadinessCheck};
@@ -184,6 +184,13 @@ fn describe_accounts(accounts: &[Arc<Account>]) -> Vec<String> {
         }
         lines.push(line);
 
+        for resource in lock(&account.permissions).restricted() {
+            lines.push(format!(
+                "{} was denied some {resource}, so in an outage it gets only those that it has read before; this \
+                 ends when these requests are allowed, or when the account has no pod on this node",
+                account.name
+            ));
+        }
         if account.watches_all_pods() {
             lines.push(format!(
                 "{} watches all pods of the cluster at the API server; if it needs only those of its node, set \

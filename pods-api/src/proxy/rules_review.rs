@@ -31,6 +31,9 @@ const ACTIONS: [(&str, &str); 5] = [
 /// How long the first read waits for the review. If the review takes longer, the mode changes later.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
+/// The pause after the API server, or a gateway before it, has refused the review. That can last for good.
+const REFUSAL_DELAY: Duration = Duration::from_secs(600);
+
 /// How many namespaces are reviewed for one agent, and how long their names can be.
 const MAX_NAMESPACES: usize = 16;
 const MAX_NAMESPACE_BYTES: usize = 63;
@@ -90,6 +93,7 @@ impl AgentProxy {
                 &json!({"namespace": namespace}),
                 &agent.authorization,
             );
+            let mut pause = RETRY_DELAY;
             match self.send_review(&agent, request).await {
                 Ok((code, status)) => {
                     // An API server that starts has not read all roles yet, so its answer does not count. A
@@ -99,9 +103,13 @@ impl AgentProxy {
                     } else {
                         self.api_server.health()
                     };
-                    if health != Health::Starting {
-                        self.record_rules(&agent, &namespace, &status["resourceRules"]);
-                        break;
+                    match health {
+                        Health::Starting => {}
+                        _ if !code.is_success() => pause = REFUSAL_DELAY,
+                        _ => {
+                            self.record_rules(&agent, &namespace, &status["resourceRules"]);
+                            break;
+                        }
                     }
                 }
                 // The agent's next read starts a review with its new token.
@@ -117,7 +125,7 @@ impl AgentProxy {
             mode.send_modify(|mode| {
                 mode.reviewing.insert(namespace.clone(), Instant::now());
             });
-            self.api_server.pause(RETRY_DELAY).await;
+            self.api_server.pause(pause).await;
         }
         mode.send_if_modified(|mode| mode.reviewing.remove(&namespace).is_some());
     }

@@ -163,6 +163,19 @@ async fn watches_and_reviews_work_behind_a_proxy_without_http2() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn watches_share_a_connection_again_after_a_proxy_without_http2() {
+    let node = Node::start(&[]);
+    node.server.cluster().lacks_http2 = true;
+    drop(node.get(WATCH_OF_SERVICES).await);
+    node.server.cluster().lacks_http2 = false;
+    sleep(301 * SECOND).await;
+
+    let watches = join_all((0..10).map(|_| node.get(WATCH_OF_SERVICES))).await;
+    assert!(watches.iter().all(|watch| watch.code == 200));
+    assert_eq!(node.server.open_connections(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_ca_of_the_cluster_reaches_agents_within_half_a_minute() {
     let node = Node::start(&[]);
     sleep(3 * SECOND).await;

@@ -21,6 +21,15 @@ async fn agent_that_may_act_on_pods_reads_them_at_the_api_server() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refused_rules_review_is_repeated() {
+    let node = Node::start(&["patch pods"]);
+    node.server.cluster().refuse("rulesreviews", 404, "NotFound");
+    assert_eq!(node.source(LIST).await, "cache");
+    sleep(601 * SECOND).await;
+    assert_eq!(node.source(LIST).await, "API server");
+}
+
+#[tokio::test(start_paused = true)]
 async fn role_counts_in_the_namespace_that_the_agent_lists() {
     let mut node = Node::start(&["patch pods team"]);
     assert_eq!(node.source(LIST).await, "cache");

@@ -25,6 +25,10 @@ use crate::util::lock;
 /// How often a request is sent if the API server refuses it unprocessed, as after a GOAWAY.
 const MAX_ATTEMPTS: usize = 8;
 
+/// For how long HTTP/2 is not offered again after a server has chosen HTTP/1.1. A load balancer can have both
+/// kinds of servers.
+const WITHOUT_HTTP2_FOR: Duration = Duration::from_secs(300);
+
 /// A connection without streams is unused after this time without a request.
 const UNUSED_AFTER: Duration = Duration::from_secs(20);
 
@@ -65,8 +69,8 @@ pub(in crate::proxy) struct AgentPool {
 struct PoolState {
     open: Vec<OpenConnection>,
     connecting: Option<Shared<BoxFuture<'static, Result<(), SendError>>>>,
-    /// The settings with which the server has chosen HTTP/1.1, as some proxies do.
-    without_http2: Option<AnonymousConnector>,
+    /// The settings with which the server has chosen HTTP/1.1, as some proxies do, and when.
+    without_http2: Option<(AnonymousConnector, Instant)>,
     /// The HTTP/1.1 connections of the agent, which have no pings of their own.
     supervised: Vec<StreamHandle>,
     /// Whether a task keeps an HTTP/2 connection open for their sake.
@@ -235,8 +239,11 @@ impl AgentPool {
                     open.last_request = Instant::now();
                     return Ok(Some(open.sender.clone()));
                 }
-                // An earlier attempt with the same settings has got HTTP/1.1 from the server.
-                if state.without_http2.as_ref().is_some_and(|known| known.has_settings_of(connector)) {
+                // A recent attempt with the same settings has got HTTP/1.1 from the server.
+                if let Some((known, time)) = &state.without_http2
+                    && known.has_settings_of(connector)
+                    && time.elapsed() < WITHOUT_HTTP2_FOR
+                {
                     return Ok(None);
                 }
                 // All waiting requests share one attempt, and then look again.
@@ -276,7 +283,7 @@ impl AgentPool {
         let stream =
             connector.connect(HttpVersion::Http2).await.map_err(|error| SendError::of_connect(&*error))?;
         if stream.version() == HttpVersion::Http1 {
-            lock(&self.state).without_http2 = Some(connector);
+            lock(&self.state).without_http2 = Some((connector, Instant::now()));
             return Ok(());
         }
 
