@@ -55,8 +55,9 @@ impl NodeEvidence {
 
     /// Whether the kubelet may have been cut off, or may have come back.
     ///
-    /// The node controller leaves no pod of such a node ready. So a healthy node with a pod in a crash loop
-    /// causes no requests.
+    /// If the node was `Ready`, the node controller marks all its ready pods. So a healthy node with a pod in
+    /// a crash loop needs no requests. If the node was `NotReady` already, no pod gets a mark, and only the
+    /// read of the Node at each renewal of the watch shows the change.
     pub(super) fn may_change(&self) -> bool {
         let has = |readiness: WrittenReadiness| self.counts[readiness as usize] > 0;
         let has_only_unready_pods = has(WrittenReadiness::Unready) && !has(WrittenReadiness::Ready);

@@ -2,6 +2,7 @@
 //! why.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::time::Duration;
 
 use crossbeam::channel::Sender;
@@ -13,8 +14,9 @@ use crate::apiserver::Requests;
 use crate::pod::NodeName;
 use crate::pod::outage::{NodeReadiness, OutageReport};
 
-/// The pause between two requests. The kubelet renews its Lease as often.
-const INTERVAL: Duration = Duration::from_secs(10);
+/// The pause between two requests. The kubelet renews its Lease about as often. It is random, because the
+/// node controller can mark the pods of many nodes at the same moment.
+const INTERVAL_MILLIS: Range<u64> = 7_000..13_000;
 /// After this time, the store goes by the marks of the pods instead of an outdated answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -40,7 +42,7 @@ impl NodeReadinessLink {
                 return std::future::pending().await;
             }
 
-            let mut pause = INTERVAL;
+            let mut pause = Duration::from_millis(fastrand::u64(INTERVAL_MILLIS));
             let readiness = match timeout(TIMEOUT, node::read(&api, &name)).await {
                 Ok(Ok(node)) => node.readiness,
                 Ok(Err(error)) => {
