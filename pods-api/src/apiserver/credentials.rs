@@ -166,7 +166,9 @@ impl Credentials {
                 self.connector = None;
             }
             Err(error) => {
-                origin += &format!(" (outdated, because the server cannot read {error})");
+                origin += &format!(
+                    " (outdated, because the server cannot read {error}; only a restart looks for other files)"
+                );
                 let is_new_error = origin != *self.origin.load_full();
                 if is_new_error {
                     warn!(%error, "cannot read the new credentials, using the old ones");

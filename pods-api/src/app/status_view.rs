@@ -24,9 +24,12 @@ use crate::app::metrics;
 use crate::app::telemetry::LogOutput;
 use crate::net::transport::{ReactorMonitor, ReactorStatus};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
-use crate::source::kernel::{EbpfState, KernelView, MemoryCgroup};
+use crate::source::kernel::{EbpfState, EbpfUnavailable, KernelView, MemoryCgroup};
 use crate::state::{SaveReport, oldest_write};
 use crate::util::commit::commit;
+
+/// Follows a finding that the server does not check again.
+pub(super) const UNTIL_RESTART: &str = "(checked only at the start)";
 
 /// The reports of all modules.
 pub(super) struct StatusView {
@@ -154,7 +157,12 @@ impl StatusView {
         let status = match &self.ebpf {
             Ok(status) => status,
             // Without eBPF, the server works, but notices changes later.
-            Err(reason) => return check("ebpf", CheckState::Ok, format!("not used: {reason}")),
+            Err(reason @ (EbpfUnavailable::Off | EbpfUnavailable::NotBuilt)) => {
+                return check("ebpf", CheckState::Ok, format!("not used: {reason}"));
+            }
+            Err(reason) => {
+                return check("ebpf", CheckState::Ok, format!("not used: {reason} {UNTIL_RESTART}"));
+            }
         };
 
         let mut detail = status.summary();
@@ -277,7 +285,7 @@ fn transport_check(status: &ReactorStatus, copy_reason: Option<String>, stage: S
     let mut detail =
         format!("{}; workers: {}, connections: {}", drivers[0], drivers.len(), status.connections);
     if let Some(refusal) = status.workers.iter().find_map(|worker| worker.refusal.as_ref()) {
-        detail = format!("{detail}; io_uring is not used: {refusal}");
+        detail = format!("{detail}; io_uring is not used: {refusal} {UNTIL_RESTART}");
     }
     detail = match copy_reason {
         None => format!("{detail}; zero-copy lists"),

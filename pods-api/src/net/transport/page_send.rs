@@ -83,7 +83,7 @@ enum PagesUnavailable {
         "cannot create a large pipe: {0}; grant CAP_SETUID, or raise the sysctl fs.pipe-user-pages-soft, and restart the server"
     )]
     Pipe(#[source] io::Error),
-    #[error("vmsplice fails: {0}; allow vmsplice and splice in the seccomp profile")]
+    #[error("vmsplice fails: {0}; allow vmsplice and splice in the seccomp profile, and restart the server")]
     Refused(#[source] io::Error),
     #[error("vmsplice copies in this kernel")]
     Copied,

@@ -66,7 +66,7 @@ pub(super) enum PinsError {
          and restart this one"
     )]
     Taken,
-    #[error("{DIRECTORY}: {0}")]
+    #[error("{DIRECTORY}: {0}; correct that, and restart the server")]
     Directory(#[from] io::Error),
 }
 

@@ -32,6 +32,9 @@ fn ebpf_state(server: &Server, label: &str) -> String {
     let (_, metrics) = server.http("/metrics");
     assert!(metrics.contains(&metric), "{metrics}");
     if let Some(reason) = state.strip_prefix("not used: ") {
+        let until_restart = reason.strip_suffix(" (checked only at the start)");
+        assert_eq!(until_restart.is_none(), label == "off", "{reason}");
+        let reason = until_restart.unwrap_or(reason);
         server.wait_for_log(reason);
         let logged = server.log().lines().filter(|line| line.contains(reason)).count();
         assert_eq!(logged, 1, "{}", server.log());

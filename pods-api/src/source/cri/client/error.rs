@@ -20,7 +20,11 @@ pub(crate) enum CriError {
     )]
     NoSocket { sockets: Vec<PathBuf> },
     /// The runtime has answered before, and has removed its socket.
-    #[error("the container runtime has stopped, and {} is gone: start the runtime", socket.display())]
+    #[error(
+        "the container runtime has stopped, and {} is gone: start the runtime, or restart pods-api if the node has \
+         another one now",
+        socket.display()
+    )]
     Stopped { socket: PathBuf },
     /// This process may not connect to the socket.
     #[error("permission denied on the container runtime's socket {}: {denial}", socket.display())]
