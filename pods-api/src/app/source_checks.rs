@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::overdue;
 use super::sources::SourceReports;
-use super::status_view::{check, with_problems};
+use super::status_view::{UNTIL_RESTART, check, with_problems};
 use crate::pod::{PodStore, SourceId, shows_running_container};
 use crate::service::{CheckState, ReadinessCheck};
 use crate::source::apiserver::ApiServerReport;
@@ -77,8 +77,10 @@ impl SourceChecks<'_> {
             detail += "; waiting a few seconds for the kubelet's UIDs of these pods";
             are_files_usable
         } else if report.is_path_unused(&self.store.load()) {
-            detail += "\n    the kubelet's configuration has no staticPodPath, so a manifest here counts only while \
-                       the kubelet or the runtime has its pod";
+            detail += &format!(
+                "\n    the kubelet's configuration has no staticPodPath {UNTIL_RESTART}, and no pod from here has \
+                 started; if a pod is listed that the kubelet does not run, remove its manifest"
+            );
             true
         } else {
             let served = self.store.load();
@@ -90,6 +92,9 @@ impl SourceChecks<'_> {
             }
             are_files_usable && refused.is_empty()
         };
+        if report.is_path_found && report.files == 0 && !report.is_path_guessed {
+            detail += "; if the kubelet has got another staticPodPath, restart pods-api";
+        }
         with_problems(self.check(SourceId::Manifest, works, detail), self.reports.manifests_problem.clone())
     }
 

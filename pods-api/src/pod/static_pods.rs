@@ -9,8 +9,10 @@
 //!
 //! The manifest decides whether a static pod exists. What the kubelet lists or mirrors is published on its
 //! own only if no manifest defines a pod of that name, as on a node whose manifests this server cannot read.
-//! If the kubelet's configuration names no path, a manifest counts only while one of those three things shows
-//! its pod.
+//!
+//! If the kubelet's configuration names no path, the kubelet may not read the manifests. A manifest then
+//! counts only while one of those three things shows its pod, unless a CNI plugin may wait for that pod. A
+//! pod that is listed in vain does less harm than one that cannot start.
 //!
 //! No I/O and no clock. The store's thread passes in updates and times.
 
@@ -296,10 +298,12 @@ impl StaticPods {
             self.waiting.remove(key);
         }
 
-        // Choose the pod. If the path of the manifests is only a guess, the kubelet may not read them, so a
-        // manifest needs proof that the kubelet has its pod.
+        // Choose the pod. The sandbox is no proof that a CNI plugin can wait for, because it comes after the
+        // plugin's answer. Nor is the mirror pod, which an outage or admission can prevent.
         let is_waiting = self.waiting.contains_key(key);
-        let mut pod = if self.is_path_guessed {
+        let needs_proof = self.is_path_guessed
+            && (self.has_kubelet_list || entry.manifest.as_ref().is_some_and(has_host_network));
+        let mut pod = if needs_proof {
             entry.proven_pod(is_waiting, self.runtime)
         } else {
             entry.pod(is_waiting, self.runtime)
@@ -344,8 +348,7 @@ impl StaticPods {
 
 /// How many times longer than usual this manifest waits for the kubelet's UID.
 fn wait_factor(manifest: &SourcePod, is_edit: bool, runtime: RuntimeEvidence) -> u32 {
-    let awaits_sandbox = runtime != RuntimeEvidence::Missing
-        && PodView::parse(&manifest.pod).is_ok_and(|pod| pod.host_network);
+    let awaits_sandbox = runtime != RuntimeEvidence::Missing && has_host_network(manifest);
     if awaits_sandbox {
         HOST_NETWORK_WAIT_FACTOR
     } else if is_edit {
@@ -353,6 +356,10 @@ fn wait_factor(manifest: &SourcePod, is_edit: bool, runtime: RuntimeEvidence) ->
     } else {
         1
     }
+}
+
+fn has_host_network(manifest: &SourcePod) -> bool {
+    PodView::parse(&manifest.pod).is_ok_and(|pod| pod.host_network)
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ impl StaticPods {
         // A pod that the kubelet still lists long after an edit counts only now that the list is current.
         let edited = self.pods.iter().filter(|(_, entry)| entry.edit_age >= EditAge::Read);
         self.dirty.extend(edited.map(|(key, _)| key.clone()));
+        self.reconsider_guessed_manifests();
     }
 
     /// Records that the kubelet no longer answers. It may still start pods, so its last list says nothing
@@ -36,6 +37,14 @@ impl StaticPods {
             if until.is_some_and(|until| until <= now) {
                 *until = None;
             }
+        }
+        self.reconsider_guessed_manifests();
+    }
+
+    /// Whether a manifest in a guessed path needs proof depends on the kubelet's list.
+    fn reconsider_guessed_manifests(&mut self) {
+        if self.is_path_guessed {
+            self.dirty.extend(self.manifests.values().cloned());
         }
     }
 

@@ -68,6 +68,17 @@ fn sandbox(uid: &str, name: &str, version: &str, created_at: i64) -> KubeletIden
     }
 }
 
+fn stopped_sandbox(uid: &str, name: &str) -> KubeletIdentity {
+    let rank = IdentityRank { has_ready_sandbox: false, created_at: 5 };
+    KubeletIdentity { rank, ..sandbox(uid, name, "1", 5) }
+}
+
+fn in_host_network(manifest: SourcePod) -> SourcePod {
+    let mut pod = v1::Pod::decode(&*manifest.pod).unwrap();
+    pod.spec.get_or_insert_default().host_network = Some(true);
+    SourcePod { pod: pod.encode_to_vec().into(), ..manifest }
+}
+
 /// Sets the time at which the kubelet or this server first saw a pod.
 fn seen_after(seconds: i64, pod: SourcePod) -> SourcePod {
     let time = jiff::Timestamp::from_second(seconds).unwrap().to_string();
@@ -492,17 +503,20 @@ fn provisional_pod_leaves_if_the_kubelet_connects_and_does_not_list_it() {
 }
 
 #[test]
-fn manifest_in_a_guessed_path_is_a_pod_only_while_the_kubelet_or_the_runtime_has_it() {
+fn host_network_manifest_in_a_guessed_path_is_a_pod_only_while_the_kubelet_has_it() {
     let with_stated_uid = source_pod(metadata("kubelet", "etcd-n", "1"), false);
     for file in [manifest("provisional", "etcd-n", "1"), with_stated_uid] {
         let mut fixture = Fixture::new();
         fixture.pods.is_path_guessed = true;
-        assert_eq!(fixture.set_manifests(&[file]), NO_PODS);
+        assert_eq!(fixture.set_manifests(&[in_host_network(file)]), NO_PODS);
         assert_eq!(fixture.advance(100 * WAIT), NO_PODS);
         assert!(fixture.has_first_set);
 
         assert_eq!(fixture.set_sandboxes(&[sandbox("kubelet", "etcd-n", "1", 5)]), ["kubelet"]);
-        assert_eq!(fixture.set_sandboxes(&[]), NO_PODS);
+        fixture.set_mirror(&mirror("kubelet", "etcd-n", "1"));
+        assert_eq!(fixture.set_sandboxes(&[stopped_sandbox("kubelet", "etcd-n")]), ["kubelet"]);
+        fixture.pods.set_mirror(&"kubelet".into(), None);
+        assert_eq!(fixture.take_changes(), NO_PODS, "the kubelet has dropped the pod");
 
         assert_eq!(fixture.list(&listed("kubelet", "etcd-n", "1")), ["kubelet"]);
         assert_eq!(fixture.set_manifests(&[]), NO_PODS, "the manifest still decides when the pod ends");
@@ -510,10 +524,28 @@ fn manifest_in_a_guessed_path_is_a_pod_only_while_the_kubelet_or_the_runtime_has
 }
 
 #[test]
+fn cni_plugin_finds_the_pod_of_a_guessed_path_before_it_has_a_sandbox() {
+    let with_stated_uid = source_pod(metadata("kubelet", "web-n", "1"), false);
+    for file in [manifest("provisional", "web-n", "1"), with_stated_uid] {
+        let mut fixture = Fixture::new();
+        fixture.pods.is_path_guessed = true;
+        fixture.set_sandboxes(&[]);
+        fixture.set_manifests(std::slice::from_ref(&file));
+        assert_eq!(fixture.advance(WAIT), [file.uid.as_str()]);
+
+        let after_reboot = stopped_sandbox("kubelet", "web-n");
+        assert_eq!(fixture.set_sandboxes(&[after_reboot]), ["kubelet"]);
+
+        fixture.pods.complete_kubelet_list();
+        assert_eq!(fixture.take_changes(), NO_PODS, "a kubelet lists a pod before it calls the plugin");
+    }
+}
+
+#[test]
 fn manifest_in_a_guessed_path_does_not_hide_a_pod_from_another_path() {
     let mut fixture = Fixture::new();
     fixture.pods.is_path_guessed = true;
-    fixture.set_manifests(&[source_pod(metadata("forgotten", "etcd-n", "1"), false)]);
+    fixture.set_manifests(&[in_host_network(source_pod(metadata("forgotten", "etcd-n", "1"), false))]);
     fixture.set_sandboxes(&[sandbox("kubelet", "etcd-n", "2", 5)]);
     assert_eq!(fixture.set_mirror(&mirror("kubelet", "etcd-n", "2")), ["kubelet"]);
 }

@@ -78,6 +78,7 @@ impl ManifestSource {
 
         let report = ManifestReport {
             path: config.path.clone(),
+            is_path_found: !config.must_exist,
             is_path_guessed: config.is_path_guessed,
             ..ManifestReport::default()
         };

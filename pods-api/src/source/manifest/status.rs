@@ -16,6 +16,8 @@ pub(super) const MAX_DESCRIBED: usize = 32;
 pub(crate) struct ManifestReport {
     /// The path of the manifests.
     pub path: PathBuf,
+    /// Whether the server has looked for the path at its start, because the user has named none.
+    pub is_path_found: bool,
     /// Whether the kubelet's configuration names no path.
     pub is_path_guessed: bool,
     /// When the source last scanned all files.
@@ -48,10 +50,12 @@ pub(crate) struct ManifestReport {
 }
 
 impl ManifestReport {
-    /// Whether nothing shows that the kubelet reads the path. What is wrong there then harms no client.
+    /// Whether nothing shows that the kubelet reads the path, because no pod from there has a container.
     pub(crate) fn is_path_unused(&self, served: &Snapshot) -> bool {
-        let is_served = |pod: &SourcePod| served.by_name(&pod.namespace, &pod.name).next().is_some();
-        self.is_path_guessed && !self.pods.values().any(|loaded| is_served(&loaded.pod))
+        let has_container = |pod: &SourcePod| {
+            served.by_name(&pod.namespace, &pod.name).any(|record| !record.containers().is_empty())
+        };
+        self.is_path_guessed && !self.pods.values().any(|loaded| has_container(&loaded.pod))
     }
 
     /// Names the pods that have a valid manifest and that the kubelet has not started, so that the snapshot
