@@ -12,9 +12,9 @@ use crate::package::DIST;
 use crate::shell::{cargo, in_root, run, say, target};
 
 /// The commit of each release, the oldest first.
-pub(crate) const RELEASES: [&str; 9] = [
+pub(crate) const RELEASES: [&str; 10] = [
     "90467359", "2a2dcc82", "7e07f903", "a08bc7b2", "0e819b4d", "79a6ac89", "9ffc2682", "1fd2d097",
-    "338d7729",
+    "338d7729", "4f325aea",
 ];
 
 /// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it
