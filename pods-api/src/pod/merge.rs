@@ -147,7 +147,7 @@ impl SourcePods {
             }
         }
 
-        for pod in pods {
+        for mut pod in pods {
             let uid = pod.uid.clone();
             let old = self.known(source, &uid);
             if old.is_some_and(|old| old.pod == pod) {
@@ -155,6 +155,14 @@ impl SourcePods {
             }
             if is_api_server && old.is_none_or(|old| status_of(&old.pod.pod) != status_of(&pod.pod)) {
                 has_activity = true;
+            }
+
+            // The served pod can differ from both sources for good, as that of a finished job does in its
+            // times. The two then still need only one buffer.
+            if let Some(other) = other_source(source).and_then(|other| self.known(other, &uid))
+                && other.pod.pod == pod.pod
+            {
+                pod.pod = other.pod.pod.clone();
             }
 
             let mut new = KnownPod::new(source, pod, old, now);

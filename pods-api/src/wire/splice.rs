@@ -168,7 +168,8 @@ impl<'a> PodEdit<'a> {
         if let Some(status) = new_status {
             put_length_field(&mut out, number::POD_STATUS, status);
         }
-        Ok(out.into())
+        // The pod can stay in memory for long, and a removed field can be larger than all others.
+        Ok(out.into_boxed_slice().into())
     }
 
     fn set(&mut self, number: u32, key: &str, value: &[u8]) -> &mut Self {
@@ -240,6 +241,13 @@ mod tests {
         assert_eq!(mark_deleted(&once, 99).unwrap(), once);
         let empty = mark_deleted(b"", 5).unwrap();
         assert_eq!(PodView::parse(&empty).unwrap().deletion_timestamp, Some(5));
+    }
+
+    #[test]
+    fn removed_field_keeps_no_memory() {
+        let large = json!({"metadata": {"name": "web", "managedFields": [{"manager": "x".repeat(10_000)}]}});
+        let edited = PodEdit::new(&pod(&large.to_string())).without_bookkeeping().finish().unwrap();
+        assert!(Vec::from(edited).capacity() < 100);
     }
 
     #[test]

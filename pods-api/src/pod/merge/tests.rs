@@ -38,6 +38,18 @@ fn single_pods_are_added_and_removed() {
 }
 
 #[test]
+fn equal_pods_of_two_sources_share_a_buffer() {
+    let mut sources = SourcePods::default();
+    for generation in [1, 2] {
+        let addresses = [SourceId::Upstream, SourceId::ApiServer].map(|source| {
+            sources.change(source, pods(&[("a", generation)]), Vec::new(), Instant::now());
+            sources.known(source, &"a".into()).unwrap().pod.pod.as_ptr()
+        });
+        assert_eq!(addresses[0], addresses[1]);
+    }
+}
+
+#[test]
 fn last_pod_counts_if_a_uid_occurs_twice() {
     let mut sources = SourcePods::default();
     let affected = sources.set(SourceId::Manifest, pods(&[("a", 1), ("a", 2)]), Instant::now());
