@@ -96,9 +96,9 @@ spec:
               port: admin
             timeoutSeconds: 5
             failureThreshold: 18
-          # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 1,000 pods.
-          # Slow clients can use twice --max-pinned-bytes, by default 2 x 256 MiB. The rest of the limit is for the server
-          # and its pods. Lower that flag before you lower the limit.
+          # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 500 running
+          # pods of 30 kB, or 1,000 of 10 kB. Slow clients can use twice --max-pinned-bytes, by default 2 x 256 MiB, so
+          # lower that flag before you lower the limit. Caches use up to a quarter of the limit while it is free.
           resources:
             requests:
               cpu: 50m

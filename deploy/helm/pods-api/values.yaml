@@ -12,9 +12,9 @@ image:
 # For example, [{name: registry}].
 imagePullSecrets: []
 
-# On a busy node, the CPU request decides how long agents wait. The memory request is enough for 1,000 pods.
-# Slow clients can hold twice --max-pinned-bytes, which is 2 x 256 MiB by default. The rest of the limit is for pods-api
-# and its cache. Lower that flag before you lower the limit.
+# On a busy node, the CPU request decides how long agents wait. The memory request is enough for 500 running pods of
+# 30 kB, or 1,000 of 10 kB (docs/production.md). Slow clients can hold twice --max-pinned-bytes, which is 2 x 256 MiB by
+# default, so lower that flag before you lower the limit. Caches use up to a quarter of the limit while it is free.
 resources:
   requests:
     cpu: 50m

@@ -1,15 +1,16 @@
-//! The check `memory`: whether a restart would fit into the limit of the server's cgroup. Also the limit of
-//! lists.
+//! The check `memory`: whether the server would still fit into the limit of its cgroup in a restart. Also the
+//! limits of lists and of the caches.
 //!
-//! The check follows from the size of the pods, and not from the memory in use. A server at rest needs less
-//! than one that starts, and the cgroup's usage includes the page cache, which the kernel reclaims.
+//! The check follows from the size of the pods and from the measured heap. It ignores the cgroup's usage,
+//! which includes the page cache, and the server's own caches, which give way.
 
 use std::sync::Arc;
 
 use super::health::is_service_of_systemd;
 use crate::service::{CheckState, ReadinessCheck};
 use crate::source::kernel::MemoryCgroup;
-use crate::util::memory::{ListLimit, MIB, MemoryLimit, restart_bytes};
+use crate::util::cache_budget::CacheBudget;
+use crate::util::memory::{ListLimit, MIB, MemoryLimit, MemoryUse};
 
 const POD_SETTING: &str = "resources.limits.memory";
 const UNIT_SETTING: &str = "MemoryMax= of the systemd unit";
@@ -27,26 +28,49 @@ pub(super) fn cgroup_limit(cgroup: &MemoryCgroup) -> Option<MemoryLimit> {
     Some(MemoryLimit { bytes: limit.bytes, setting })
 }
 
-/// Returns the limit for lists of pods. It follows the cgroup's limit, or the machine's memory if that is
-/// less.
-pub(super) fn list_limit(cgroup: Arc<MemoryCgroup>) -> ListLimit {
-    ListLimit::following(move || {
-        let system = rustix::system::sysinfo();
-        let bytes = system.totalram.saturating_mul(system.mem_unit.into());
-        let machine = MemoryLimit { bytes, setting: MACHINE_SETTING };
-        cgroup_limit(&cgroup).filter(|limit| limit.bytes < machine.bytes).unwrap_or(machine)
-    })
+/// The cgroup's limit, or the machine's memory if that is less.
+pub(super) fn available(cgroup: &MemoryCgroup) -> MemoryLimit {
+    let system = rustix::system::sysinfo();
+    let bytes = system.totalram.saturating_mul(system.mem_unit.into());
+    let machine = MemoryLimit { bytes, setting: MACHINE_SETTING };
+    cgroup_limit(cgroup).filter(|limit| limit.bytes < machine.bytes).unwrap_or(machine)
 }
 
-pub(super) fn check(limit: MemoryLimit, pod_bytes: u64, has_ebpf: bool) -> ReadinessCheck {
-    let needed_bytes = restart_bytes(pod_bytes, has_ebpf);
+/// Returns the limit for lists of pods, which follows the available memory.
+pub(super) fn list_limit(cgroup: Arc<MemoryCgroup>) -> ListLimit {
+    ListLimit::following(move || available(&cgroup))
+}
+
+/// Measures the anonymous memory of the process, without the caches. It is 0 if `/proc` is hidden.
+pub(super) fn heap_bytes() -> u64 {
+    let Ok(pages) = procfs::process::Process::myself().and_then(|process| process.statm()) else { return 0 };
+    let anonymous_bytes = pages.resident.saturating_sub(pages.shared) * procfs::page_size();
+    anonymous_bytes.saturating_sub(CacheBudget::of_process().used_bytes() as u64)
+}
+
+/// `is_list_refused` says that a source has more pods than the server has accepted, so `usage` is too low.
+pub(super) fn check(limit: MemoryLimit, usage: &MemoryUse, is_list_refused: bool) -> ReadinessCheck {
+    let needed_bytes = usage.needed_bytes();
     let needed_mib = needed_bytes.div_ceil(MIB);
-    let need = format!("with {} MiB of pods, a restart needs up to {needed_mib} MiB", pod_bytes / MIB);
-    let (state, detail) = if needed_bytes <= limit.bytes {
-        (CheckState::Ok, format!("{need}; the limit is {limit}"))
-    } else {
+    let need = format!(
+        "with {} MiB of pods and a heap of {} MiB, a restart needs up to {needed_mib} MiB",
+        usage.pod_bytes / MIB,
+        usage.heap_bytes / MIB
+    );
+
+    let (state, detail) = if is_list_refused {
+        let advice = format!("raise {}, or delete finished pods", limit.setting);
+        (
+            CheckState::Degraded,
+            format!("a list of pods was refused, because it does not fit into {limit}; {advice}"),
+        )
+    } else if needed_bytes > limit.bytes {
         let advice = format!("raise {} to at least {needed_mib} MiB, or delete finished pods", limit.setting);
         (CheckState::Degraded, format!("{need}, and can be OOM-killed at the limit of {limit}; {advice}"))
+    } else {
+        let used_mib = CacheBudget::of_process().used_bytes() as u64 / MIB;
+        let cache_mib = usage.cache_bytes(limit) / MIB;
+        (CheckState::Ok, format!("{need}; the limit is {limit}; caches use {used_mib} of {cache_mib} MiB"))
     };
     ReadinessCheck { name: "memory".to_owned(), state, detail }
 }
@@ -55,24 +79,34 @@ pub(super) fn check(limit: MemoryLimit, pod_bytes: u64, has_ebpf: bool) -> Readi
 mod tests {
     use super::*;
 
-    fn check_of(limit_mib: u64, pod_bytes: u64, has_ebpf: bool) -> ReadinessCheck {
-        check(MemoryLimit { bytes: limit_mib * MIB, setting: POD_SETTING }, pod_bytes, has_ebpf)
+    fn check_of(limit_mib: u64, usage: MemoryUse) -> ReadinessCheck {
+        check(MemoryLimit { bytes: limit_mib * MIB, setting: POD_SETTING }, &usage, false)
     }
 
     #[test]
-    fn request_of_the_chart_holds_a_thousand_large_pods() {
-        let check = check_of(128, 1_000 * 30_000, true);
-        assert_eq!(check.state, CheckState::Ok, "{}", check.detail);
+    fn request_of_the_chart_holds_a_thousand_large_pods_or_a_full_node() {
+        for (pod_bytes, runtime_pods) in [(1_000 * 30_000, 0), (500 * 30_000, 500)] {
+            let check = check_of(128, MemoryUse { pod_bytes, runtime_pods, has_ebpf: true, heap_bytes: 0 });
+            assert_eq!(check.state, CheckState::Ok, "{}", check.detail);
+        }
     }
 
     #[test]
     fn restart_that_does_not_fit_names_the_limit_that_is_enough() {
-        for (has_ebpf, enough_mib) in [(false, 478), (true, 494)] {
-            let check = check_of(enough_mib - 1, 175 * MIB, has_ebpf);
+        for (has_ebpf, heap_mib, enough_mib) in [(false, 214, 478), (true, 214, 494), (true, 465, 643)] {
+            let usage =
+                MemoryUse { pod_bytes: 175 * MIB, runtime_pods: 0, has_ebpf, heap_bytes: heap_mib * MIB };
+            let check = check_of(enough_mib - 1, usage);
             assert_eq!(check.state, CheckState::Degraded, "{}", check.detail);
             let advice = format!("raise resources.limits.memory to at least {enough_mib} MiB");
             assert!(check.detail.contains(&advice), "{}", check.detail);
-            assert_eq!(check_of(enough_mib, 175 * MIB, has_ebpf).state, CheckState::Ok);
+            assert_eq!(check_of(enough_mib, usage).state, CheckState::Ok);
         }
+    }
+
+    #[test]
+    fn refused_list_is_a_problem_although_the_old_pods_fit() {
+        let limit = MemoryLimit { bytes: 768 * MIB, setting: POD_SETTING };
+        assert_eq!(check(limit, &MemoryUse::default(), true).state, CheckState::Degraded);
     }
 }

@@ -13,7 +13,7 @@ mod transport;
 
 pub(crate) use kernel::{ebpf, kernel};
 pub(crate) use pods::{outage, store, watch};
-pub(crate) use process::{checks, cpu_wait, log, memory_limit, process};
+pub(crate) use process::{caches, checks, cpu_wait, log, memory_limit, process};
 pub(crate) use requests::{agents, kubernetes_requests, refusals, requests, shares};
 pub(crate) use scrape::{Families, Scrape};
 pub(crate) use sources::{api_server, clock, manifests, runtime, source_ages, upstream};

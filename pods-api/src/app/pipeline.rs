@@ -109,8 +109,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Evicts idle caches. Returns whether the allocator has got memory back; pages go straight to the
-    /// kernel.
+    /// Evicts idle caches, and those that exceed their budget. Returns whether the allocator has got memory
+    /// back; pages go straight to the kernel.
     pub(super) fn sweep_caches(&self) -> bool {
         self.store.load_full().sweep();
         self.timeline.as_ref().is_some_and(PodTimeline::sweep)

@@ -24,6 +24,7 @@ use crate::net::transport::Listener;
 use crate::pod::idle::SWEEP_INTERVAL;
 use crate::state;
 use crate::util::blocking::Blocking;
+use crate::util::cache_budget::CacheBudget;
 use crate::util::supervisor::{self, supervised};
 
 /// All running parts.
@@ -60,6 +61,7 @@ impl Server<'_> {
         if self.pipeline.store.readiness().is_ready() {
             self.clients.health.set_serving().await;
         }
+        self.view.limit_caches();
         self.clients.accept(listeners);
         self.stage.set(Stage::Serving);
         store_sockets(&mut self.store, &self.clients, &self.ports);
@@ -116,11 +118,13 @@ impl Server<'_> {
                 _ = readiness.tick(), if !is_ready => {
                     is_ready = pipeline.store.readiness().is_ready();
                     if is_ready {
+                        view.limit_caches();
                         info!(pods = pipeline.store.load().len(), "ready");
                         clients.health.report_ready().await;
                     }
                 }
                 _ = sweeps.tick() => {
+                    view.limit_caches();
                     let has_freed_memory = pipeline.sweep_caches();
                     if has_freed_memory {
                         return_free_pages();
@@ -129,6 +133,7 @@ impl Server<'_> {
                 _ = checks.tick() => {
                     clients.check_sockets();
                     handover_checks.notify_one();
+                    shrink_caches(view, pipeline);
                     free_memory.check();
                     view.cpu_wait.record();
                     store_sockets(store, clients, ports);
@@ -228,6 +233,20 @@ impl Server<'_> {
         } else {
             warn!(?drained, has_store_ended, "stopped, but some connections or threads did not end in time");
         }
+    }
+}
+
+/// Evicts caches if the pods or the clients need their memory now. Without caches, an idle server measures
+/// nothing.
+fn shrink_caches(view: &StatusView, pipeline: &Pipeline) {
+    let budget = CacheBudget::of_process();
+    if budget.used_bytes() == 0 {
+        return;
+    }
+    view.limit_caches();
+    if budget.is_exceeded() {
+        pipeline.sweep_caches();
+        return_free_pages();
     }
 }
 

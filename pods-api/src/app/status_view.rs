@@ -26,7 +26,9 @@ use crate::net::transport::{ReactorMonitor, ReactorStatus};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use crate::source::kernel::{EbpfState, EbpfUnavailable, KernelView, MemoryCgroup};
 use crate::state::{SaveReport, oldest_write};
+use crate::util::cache_budget::CacheBudget;
 use crate::util::commit::commit;
+use crate::util::memory::MemoryUse;
 
 /// Follows a finding that the server does not check again.
 pub(super) const UNTIL_RESTART: &str = "(checked only at the start)";
@@ -125,10 +127,7 @@ impl StatusView {
             }
         }
 
-        if let Some(limit) = memory::cgroup_limit(&self.memory) {
-            let pod_bytes = store.load().held_bytes() as u64;
-            checks.push(memory::check(limit, pod_bytes, self.ebpf.is_ok()));
-        }
+        checks.extend(self.memory_check());
         checks.extend(super::own_delays::checks());
         if let Some(check) = super::clock::check() {
             checks.push(check);
@@ -140,6 +139,35 @@ impl StatusView {
             checks.push(check("log", CheckState::Ok, problem));
         }
         checks
+    }
+
+    /// Without a limit, there is a check only while a list is refused.
+    fn memory_check(&self) -> Option<ReadinessCheck> {
+        let SourceReports { api_server, upstream, .. } = &self.sources;
+        let is_list_refused = api_server.as_ref().is_some_and(|report| report.load().is_list_refused)
+            || upstream.as_ref().is_some_and(|report| report.load().is_list_refused);
+        let limit = if is_list_refused {
+            memory::available(&self.memory)
+        } else {
+            memory::cgroup_limit(&self.memory)?
+        };
+        Some(memory::check(limit, &self.memory_use(), is_list_refused))
+    }
+
+    fn memory_use(&self) -> MemoryUse {
+        let runtime = self.sources.container_runtime.as_ref();
+        MemoryUse {
+            pod_bytes: self.service.store.load().held_bytes() as u64,
+            runtime_pods: runtime.map_or(0, |runtime| runtime.report().pods as u64),
+            has_ebpf: self.ebpf.is_ok(),
+            heap_bytes: memory::heap_bytes(),
+        }
+    }
+
+    /// Gives the caches the memory that the server can spare now.
+    pub(super) fn limit_caches(&self) {
+        let bytes = self.memory_use().cache_bytes(memory::available(&self.memory));
+        CacheBudget::of_process().set_limit(bytes.try_into().unwrap_or(usize::MAX));
     }
 
     /// The server of the Kubernetes API, if there is one and it has not stopped.
@@ -202,6 +230,7 @@ impl StatusView {
             metrics::cpu_wait(scrape, wait)?;
         }
         metrics::memory_limit(scrape, self.memory.limit().map(|limit| limit.bytes))?;
+        metrics::caches(scrape)?;
         metrics::log(scrape, self.log.dropped_lines())?;
         let checks = self.checks();
         metrics::checks(scrape, checks.iter().map(|check| (&*check.name, check.state == CheckState::Ok)))?;

@@ -13,10 +13,11 @@ use bytes::Bytes;
 use super::chunk_pages::{PageCache, PageLayout, PagedPods};
 use super::id::UidPrefix;
 use super::idle::IdleCountdown;
+use super::list::{ListBuilder, encode};
 use super::mask_cache::MaskCache;
 use super::record::Record;
 use crate::net::pages::{MIN_SEALED_BYTES, concat_in_pages};
-use crate::wire::Mask;
+use crate::util::cache_budget::CacheBudget;
 
 /// The maximum number of pods in a chunk. A change copies this many `Arc`s.
 pub(super) const MAX_PODS: usize = 64;
@@ -48,27 +49,30 @@ impl Chunk {
         self.position(uid).ok().map(|index| &self.records[index])
     }
 
-    /// Returns the pods of this chunk with the fields in `mask`, encoded as elements of a ListPodsResponse.
-    /// The result is cached, and comes in one or more parts that a socket can send without a copy.
-    pub(super) fn body(&self, mask: &Mask) -> Vec<Bytes> {
+    /// Adds the pods of this chunk to a list. They come from a cache if the budget has room, in parts that a
+    /// socket can send without a copy.
+    pub(super) fn add_to(&self, list: &mut ListBuilder<'_>) {
         // Whole pods have a cache of memory pages that outlasts changes, unless the chunk is too small for
         // that.
-        if mask.is_all() && self.bytes >= MIN_SEALED_BYTES {
-            return self.pages[PageLayout::List as usize]
-                .get(&self.records, PageLayout::List)
-                .parts()
-                .collect();
+        if list.mask.is_all() && self.bytes >= MIN_SEALED_BYTES {
+            match self.pages[PageLayout::List as usize].get(&self.records, PageLayout::List) {
+                Some(pages) => list.add_cached(pages.parts()),
+                None => list.add_records(&self.records),
+            }
+            return;
         }
 
         // Any other answer is encoded as a whole, and cached until the chunk changes.
-        let encode = || {
-            let mut body = Vec::new();
-            for record in &self.records {
-                record.append_list_element(mask, &mut body);
-            }
-            concat_in_pages(&[body])
+        if let Some(body) = self.bodies.get(list.mask) {
+            return list.add_cached([body]);
+        }
+        let body = encode(&self.records, list.mask);
+        let Some(room) = CacheBudget::of_process().take(body.len()) else {
+            return list.add_without_room(&self.records, body);
         };
-        vec![self.bodies.get_or_make(mask, encode)]
+        let body = room.fill(concat_in_pages(&[body]));
+        self.bodies.insert(list.mask, body.clone());
+        list.add_cached([body]);
     }
 
     /// Whether whole pods of this chunk have been listed recently.
@@ -76,7 +80,8 @@ impl Chunk {
         &self.pages[PageLayout::List as usize].idle
     }
 
-    /// The messages of an initial sync in pages. `None` if copies into the socket cost less.
+    /// The messages of an initial sync in pages. `None` if copies into the socket cost less, or the budget
+    /// has no room.
     pub(super) fn sync_pages(&self, layout: PageLayout) -> Option<Arc<PagedPods>> {
         let cache = &self.pages[layout as usize];
         if self.bytes < MIN_SEALED_BYTES {
@@ -86,7 +91,7 @@ impl Chunk {
         if !are_syncs_frequent {
             return None;
         }
-        Some(cache.get(&self.records, layout))
+        cache.get(&self.records, layout)
     }
 
     /// Evicts idle caches. `is_listed` is whether clients have got the bodies from the snapshot since the

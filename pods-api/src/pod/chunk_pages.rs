@@ -17,6 +17,7 @@ use bytes::Bytes;
 use super::idle::IdleCountdown;
 use super::record::Record;
 use crate::net::pages::seal;
+use crate::util::cache_budget::CacheBudget;
 
 /// So many initial syncs get copies before the next one writes pages. Unlike a list, a sync is rarely
 /// repeated.
@@ -72,17 +73,25 @@ impl PageLayout {
 }
 
 impl PageCache {
-    /// Returns the pages of these records, and writes those that are missing.
-    pub(super) fn get(&self, records: &[Arc<Record>], layout: PageLayout) -> Arc<PagedPods> {
+    /// Returns the pages of these records, and writes those that are missing. `None` if the budget has no
+    /// room for them.
+    pub(super) fn get(&self, records: &[Arc<Record>], layout: PageLayout) -> Option<Arc<PagedPods>> {
         self.idle.record_use();
         let updated = match self.last.load_full() {
-            Some(last) if last.has_exactly(records) => return last,
+            Some(last) if last.has_exactly(records) => return Some(last),
             Some(last) => last.updated(records, layout),
             None => None,
         };
-        let pages = Arc::new(updated.unwrap_or_else(|| PagedPods::new(records, layout)));
+        let pages = match updated {
+            Some(updated) => Arc::new(updated),
+            None => {
+                // The outdated pages make room for the new ones.
+                self.last.store(None);
+                Arc::new(PagedPods::new(records, layout)?)
+            }
+        };
         self.last.store(Some(pages.clone()));
-        pages
+        Some(pages)
     }
 
     /// Counts an initial sync. Returns whether syncs are frequent enough for pages.
@@ -91,9 +100,9 @@ impl PageCache {
         self.syncs.fetch_add(1, Ordering::Relaxed) >= COPIED_SYNCS
     }
 
-    /// Evicts the pages if the cache has become idle.
+    /// Evicts the pages if the cache has become idle, or the budget is exceeded.
     pub(super) fn sweep(&self) {
-        if self.idle.count_sweep() == Some(0) {
+        if self.idle.count_sweep() == Some(0) || CacheBudget::of_process().is_exceeded() {
             self.syncs.store(0, Ordering::Relaxed);
             self.last.store(None);
         }
@@ -101,9 +110,9 @@ impl PageCache {
 }
 
 impl PagedPods {
-    fn new(records: &[Arc<Record>], layout: PageLayout) -> Self {
-        let pods = write(&records.iter().collect::<Vec<_>>(), layout);
-        Self { first_bytes: pods.last().map_or(0, |pod| pod.range.end), added_bytes: 0, pods }
+    fn new(records: &[Arc<Record>], layout: PageLayout) -> Option<Self> {
+        let pods = write(&records.iter().collect::<Vec<_>>(), layout)?;
+        Some(Self { first_bytes: pods.last().map_or(0, |pod| pod.range.end), added_bytes: 0, pods })
     }
 
     /// Whether these are the pages of exactly these records.
@@ -115,7 +124,7 @@ impl PagedPods {
     /// pages, and the changed ones are written into one new mapping.
     ///
     /// The old states of changed pods stay in memory. Returns `None` if more than a third of the memory could
-    /// be unused for that reason. The caller then writes all pods again.
+    /// be unused for that reason, or if the budget has no room. The caller then writes all pods again.
     fn updated(&self, records: &[Arc<Record>], layout: PageLayout) -> Option<Self> {
         let find = |record| self.pods.iter().find(|pod| pod.record.as_ptr() == Arc::as_ptr(record));
         // For each record, its pages if it has any.
@@ -135,7 +144,7 @@ impl PagedPods {
         }
 
         // Write the changed pods, and put them between the kept ones, in the order of `records`.
-        let mut written = write(&changed, layout).into_iter();
+        let mut written = write(&changed, layout)?.into_iter();
         let mut pods = Vec::with_capacity(records.len());
         for kept in kept {
             match kept {
@@ -172,10 +181,13 @@ fn bytes_of(run: &[PagedPod]) -> Bytes {
     run[0].mapping.slice(run[0].range.start..run[run.len() - 1].range.end)
 }
 
-/// Writes pods into one new mapping.
-fn write(records: &[&Arc<Record>], layout: PageLayout) -> Vec<PagedPod> {
+/// Writes pods into one new mapping. `None` if the budget has no room for it.
+fn write(records: &[&Arc<Record>], layout: PageLayout) -> Option<Vec<PagedPod>> {
     let parts: Vec<_> = records.iter().map(|record| layout.parts(record)).collect();
-    let mapping = seal(parts.as_flattened());
+    let length: usize = parts.as_flattened().iter().map(Bytes::len).sum();
+    let mapped_bytes = length.next_multiple_of(rustix::param::page_size());
+    let room = CacheBudget::of_process().take(mapped_bytes + records.len() * size_of::<PagedPod>())?;
+    let mapping = room.fill(seal(parts.as_flattened()));
 
     let mut pods = Vec::with_capacity(records.len());
     let mut start = 0;
@@ -184,7 +196,7 @@ fn write(records: &[&Arc<Record>], layout: PageLayout) -> Vec<PagedPod> {
         pods.push(PagedPod { record: Arc::downgrade(record), mapping: mapping.clone(), range: start..end });
         start = end;
     }
-    pods
+    Some(pods)
 }
 
 #[cfg(test)]
@@ -203,9 +215,9 @@ mod tests {
     #[test]
     fn change_writes_only_the_changed_pod() {
         let (cache, mut records) = (PageCache::default(), (0..30).map(record).collect::<Vec<_>>());
-        let before = cache.get(&records, PageLayout::List);
+        let before = cache.get(&records, PageLayout::List).unwrap();
         records[7] = record(30);
-        let after = cache.get(&records, PageLayout::List);
+        let after = cache.get(&records, PageLayout::List).unwrap();
         assert!(
             (0..30)
                 .filter(|index| before.run(*index, 0).unwrap().0.as_ptr()
@@ -226,7 +238,7 @@ mod tests {
             let (cache, all) = (PageCache::default(), (0..16).map(record).collect::<Vec<_>>());
             for version in versions {
                 let records: Vec<_> = version.iter().map(|index| all[*index].clone()).collect();
-                let pages = cache.get(&records, PageLayout::List);
+                let pages = cache.get(&records, PageLayout::List).unwrap();
                 let expected = records.iter().map(|record| record.list_element()).collect::<Vec<_>>().concat();
                 prop_assert!(pages.parts().collect::<Vec<_>>().concat() == expected);
                 let mappings: HashMap<_, _> = pages.pods.iter().map(|pod| (pod.mapping.as_ptr(), pod.mapping.len())).collect();

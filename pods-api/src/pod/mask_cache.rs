@@ -1,14 +1,16 @@
 //! Caches answers next to the pods that they are made from.
 //!
 //! The first reader that needs an answer makes it. No reader waits for another, so concurrent readers can
-//! make the same answer twice.
+//! make the same answer twice. An answer is kept only if the [`CacheBudget`] has room for it.
 
 use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use bytes::Bytes;
 
 use super::idle::IdleCountdown;
+use crate::util::cache_budget::CacheBudget;
 use crate::wire::Mask;
 
 /// The number of masks whose answers are cached. A node has a few agents, each with its own mask. A cached
@@ -23,27 +25,30 @@ pub(crate) struct MaskCache<T> {
     pub(super) idle: IdleCountdown,
 }
 
-impl<T: Clone> MaskCache<T> {
-    /// Returns the cached answer for this field mask. If there is none, calls `make`, and caches its result.
-    pub(crate) fn get_or_make(&self, mask: &Mask, make: impl FnOnce() -> T) -> T {
-        self.idle.record_use();
-        let cached = self.answers.load();
-        let cached = cached.as_deref().map_or(&[][..], Vec::as_slice);
-        if let Some((_, answer)) = cached.iter().find(|(known, _)| known == mask) {
-            return answer.clone();
-        }
+/// An answer that has its own copy of a pod.
+pub(crate) trait CachedAnswer: Clone {
+    fn copy_mut(&mut self) -> &mut Bytes;
+}
 
-        let answer = make();
-        let mut answers: Vec<_> = cached.iter().cloned().chain([(mask.clone(), answer.clone())]).collect();
-        // Evict the oldest answer if more than `MAX_MASKS` have a mask. The answer with whole pods does not
-        // count, and always stays.
-        let mut masked_newest_first = (0..answers.len()).rev().filter(|index| !answers[*index].0.is_all());
-        if let Some(oldest) = masked_newest_first.nth(MAX_MASKS) {
-            answers.remove(oldest);
+impl CachedAnswer for Bytes {
+    fn copy_mut(&mut self) -> &mut Bytes {
+        self
+    }
+}
+
+impl<T: CachedAnswer> MaskCache<T> {
+    /// Returns the cached answer for this field mask. If there is none, calls `make`, and caches its result
+    /// if there is room.
+    pub(crate) fn get_or_make(&self, mask: &Mask, make: impl FnOnce() -> T) -> T {
+        if let Some(answer) = self.get(mask) {
+            return answer;
         }
-        // This may drop an answer that another reader has stored meanwhile. It is made again when it is
-        // needed.
-        self.answers.store(Some(Arc::new(answers)));
+        let mut answer = make();
+        let copy = answer.copy_mut();
+        if let Some(room) = CacheBudget::of_process().take(copy.len()) {
+            *copy = room.fill(std::mem::take(copy));
+            self.insert(mask, answer.clone());
+        }
         answer
     }
 
@@ -56,11 +61,36 @@ impl<T: Clone> MaskCache<T> {
         }
         self.get_or_make(mask, make)
     }
+}
 
-    /// Evicts the answers if the cache has become idle. Returns whether it did.
+impl<T: Clone> MaskCache<T> {
+    pub(super) fn get(&self, mask: &Mask) -> Option<T> {
+        self.idle.record_use();
+        let cached = self.answers.load();
+        let (_, answer) = cached.as_deref()?.iter().find(|(known, _)| known == mask)?;
+        Some(answer.clone())
+    }
+
+    /// Keeps an answer whose bytes count in the budget already.
+    pub(super) fn insert(&self, mask: &Mask, answer: T) {
+        let cached = self.answers.load();
+        let others = cached.as_deref().into_iter().flatten().filter(|(known, _)| known != mask);
+        let mut answers: Vec<_> = others.cloned().chain([(mask.clone(), answer)]).collect();
+        // Evict the oldest answer if more than `MAX_MASKS` have a mask. The answer with whole pods does not
+        // count, and always stays.
+        let mut masked_newest_first = (0..answers.len()).rev().filter(|index| !answers[*index].0.is_all());
+        if let Some(oldest) = masked_newest_first.nth(MAX_MASKS) {
+            answers.remove(oldest);
+        }
+        // This may drop an answer that another reader has stored meanwhile. It is made again when it is
+        // needed.
+        self.answers.store(Some(Arc::new(answers)));
+    }
+
+    /// Evicts the answers if the cache has become idle, or the budget is exceeded. Returns whether it did.
     pub(crate) fn sweep(&self) -> bool {
         let has_become_idle = self.idle.count_sweep() == Some(0);
-        if !has_become_idle {
+        if !has_become_idle && !CacheBudget::of_process().is_exceeded() {
             return false;
         }
         self.answers.swap(None).is_some()
@@ -94,7 +124,24 @@ mod tests {
     #[test]
     fn only_the_second_list_fills_the_cache() {
         let cache = MaskCache::default();
-        assert_eq!([1, 2, 3].map(|list| cache.get_or_make_for_list(&Mask::All, || list)), [1, 2, 2]);
+        let list = |text| cache.get_or_make_for_list(&Mask::All, || Bytes::from(text));
+        assert_eq!(["1", "2", "3"].map(list), ["1", "2", "2"]);
+    }
+
+    #[test]
+    fn answer_is_kept_only_while_the_budget_has_room() {
+        let budget = CacheBudget::of_process();
+        let cache = MaskCache::default();
+        let get = |text| cache.get_or_make(&Mask::All, || Bytes::from(text));
+        budget.set_limit(0);
+        assert_eq!(["1", "2"].map(get), ["1", "2"]);
+
+        budget.set_limit(1_000);
+        assert_eq!(["3", "4"].map(get), ["3", "3"]);
+        assert!(!cache.sweep() && budget.used_bytes() > 0);
+
+        budget.set_limit(0);
+        assert!(cache.sweep() && budget.used_bytes() == 0);
     }
 
     #[test]
@@ -105,7 +152,7 @@ mod tests {
             let mask = Mask::parse(path).unwrap();
             cache.get_or_make(&mask, || {
                 made.set(made.get() + 1);
-                path.to_owned()
+                Bytes::from(path.to_owned())
             })
         };
         let paths =

@@ -4,13 +4,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::chunk::Chunk;
+use super::chunk::{self, Chunk};
 use super::chunk_pages::{PageLayout, PagedPods};
 use super::id::{ContainerId, Namespace, PodName, PodUid, Revision};
+use super::list::{ListAnswer, ListBuilder};
 use super::mask_cache::MaskCache;
-use super::record::{MESSAGE_PREFIX_BYTES, Record, put_message_prefix};
+use super::record::Record;
 use super::selector::Selector;
 use super::table::{ChunkKey, PodTable};
 use super::tombstone::Tombstones;
@@ -107,34 +108,62 @@ impl Snapshot {
     /// The answer to ListPods with all pods and the fields in `mask`, as the parts of one gRPC message. The
     /// first caller encodes it, and all others share it. After a change, only the chunk with the changed pod
     /// is encoded again.
-    ///
-    /// The first list of whole pods after a pause refers to the records instead. To copy them into the socket
-    /// costs less than new pages, which a client that lists rarely would never use again.
     pub fn list_message(&self, mask: &Mask) -> Arc<[Bytes]> {
-        let is_first_after_pause =
-            mask.is_all() && self.table.chunks().all(|chunk| chunk.list_use().is_idle());
-        if is_first_after_pause {
-            for chunk in self.table.chunks() {
-                chunk.list_use().record_use();
-            }
-            return with_message_prefix(
-                self.iter().map(|record| record.get_message().slice_ref(record.list_element())),
-            );
-        }
-        self.lists
-            .get_or_make(mask, || with_message_prefix(self.table.chunks().flat_map(|chunk| chunk.body(mask))))
+        self.list(mask).into_parts()
     }
 
     /// Like [`Snapshot::list_message`], with the selected pods only. Encoded for each caller.
     pub fn selected_list_message(&self, selector: &Selector, mask: &Mask) -> Arc<[Bytes]> {
-        let mut body = Vec::new();
-        for record in self.iter().filter(|record| record.is_selected_by(selector)) {
-            record.append_list_element(mask, &mut body);
-        }
-        with_message_prefix([body.into()])
+        self.selected_list(selector, mask).into_parts()
     }
 
-    /// Evicts the encoded lists and the pages that have become idle.
+    /// Like [`Snapshot::list_message`], but leaves parts for later if the budget of the caches has no room.
+    pub(crate) fn list(&self, mask: &Mask) -> ListAnswer {
+        if let Some(parts) = self.lists.get(mask) {
+            return ListAnswer::Complete(parts);
+        }
+
+        // The first list of whole pods after a pause refers to the records. To copy them into the socket
+        // costs less than new pages, which a client that lists rarely would never use again.
+        let is_first_after_pause =
+            mask.is_all() && self.table.chunks().all(|chunk| chunk.list_use().is_idle());
+        let mut list = ListBuilder::new(mask);
+        for chunk in self.table.chunks() {
+            if is_first_after_pause {
+                chunk.list_use().record_use();
+                list.add_records(chunk.records());
+            } else {
+                chunk.add_to(&mut list);
+            }
+        }
+
+        let is_cached = list.is_cached;
+        let answer = list.finish();
+        if is_cached && let ListAnswer::Complete(parts) = &answer {
+            self.lists.insert(mask, parts.clone());
+        }
+        answer
+    }
+
+    /// The same for [`Snapshot::selected_list_message`].
+    pub(crate) fn selected_list(&self, selector: &Selector, mask: &Mask) -> ListAnswer {
+        let mut list = ListBuilder::new(mask);
+        let mut selected = Vec::new();
+        let mut selected_bytes = 0;
+        for record in self.iter().filter(|record| record.is_selected_by(selector)) {
+            selected.push(record.clone());
+            selected_bytes += record.held_bytes();
+            if selected_bytes >= chunk::MAX_BYTES {
+                list.add_copy(&selected);
+                selected.clear();
+                selected_bytes = 0;
+            }
+        }
+        list.add_copy(&selected);
+        list.finish()
+    }
+
+    /// Evicts the encoded lists and the pages that have become idle, or exceed their budget.
     pub(crate) fn sweep(&self) {
         let is_listed = self.lists.idle.is_just_used();
         self.lists.sweep();
@@ -156,16 +185,6 @@ impl Snapshot {
     pub(crate) fn held_bytes(&self) -> usize {
         self.table.held_bytes() + self.tombstones.held_bytes()
     }
-}
-
-/// Returns the parts of a gRPC message: its prefix, and the parts of its body that are not empty.
-fn with_message_prefix(body: impl IntoIterator<Item = Bytes>) -> Arc<[Bytes]> {
-    let mut parts = vec![Bytes::new()];
-    parts.extend(body.into_iter().filter(|part| !part.is_empty()));
-    let mut prefix = BytesMut::with_capacity(MESSAGE_PREFIX_BYTES);
-    put_message_prefix(&mut prefix, parts.iter().map(Bytes::len).sum());
-    parts[0] = prefix.freeze();
-    parts.into()
 }
 
 /// Returns the pods of a snapshot in UID order, and keeps the snapshot. The initial sync of a watch uses one,
@@ -258,6 +277,7 @@ mod tests {
     use super::*;
     use crate::pod::idle::IDLE_SWEEPS;
     use crate::pod::testing::{PodSketch, decode_message, record_of};
+    use crate::util::cache_budget::CacheBudget;
 
     fn snapshot(pods: usize, padding: usize) -> Snapshot {
         let mut table = PodTable::default();
@@ -291,7 +311,9 @@ mod tests {
             (1..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
             assert!(Arc::ptr_eq(&first, &snapshot.list_message(&Mask::All)));
         }
-        assert_eq!(snapshot.table.chunks().next().unwrap().body(&Mask::All)[0].as_ptr(), first[1].as_ptr());
+        let mut of_chunk = ListBuilder::new(&Mask::All);
+        snapshot.table.chunks().next().unwrap().add_to(&mut of_chunk);
+        assert_eq!(of_chunk.finish().into_parts()[1].as_ptr(), first[1].as_ptr());
         (0..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
         assert_eq!(snapshot.list_message(&Mask::All).len(), 11);
         assert_ne!(snapshot.list_message(&Mask::All)[1].as_ptr(), first[1].as_ptr());
@@ -321,6 +343,44 @@ mod tests {
             assert!(parts.concat() == expected, "with pages: {has_pages}");
             assert_eq!((pods.iter().sum::<usize>(), pods.contains(&3)), (100, has_pages), "{pods:?}");
         }
+    }
+
+    #[test]
+    fn list_is_the_same_with_any_budget_and_keeps_no_more() {
+        let budget = CacheBudget::of_process();
+        let everything = Selector::default();
+        for mask in [Mask::All, Mask::parse("metadata,spec").unwrap(), Mask::parse("metadata.name").unwrap()]
+        {
+            budget.set_limit(usize::MAX);
+            let expected = snapshot(300, 6_000).list_message(&mask).concat();
+            for limit in [0, 2_000, 700_000] {
+                budget.set_limit(limit);
+                let snapshot = snapshot(300, 6_000);
+                for _ in 0..3 {
+                    assert!(snapshot.list_message(&mask).concat() == expected, "{limit}");
+                    assert!(
+                        snapshot.selected_list_message(&everything, &mask).concat() == expected,
+                        "{limit}"
+                    );
+                    assert!(budget.used_bytes() <= limit);
+                }
+                assert!(limit < 700_000 || budget.used_bytes() > 0);
+
+                budget.set_limit(0);
+                snapshot.sweep();
+                assert_eq!(budget.used_bytes(), 0, "the caches give way");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_wide_list_without_room_is_deferred() {
+        let snapshot = snapshot(300, 6_000);
+        let is_deferred =
+            |mask: &str| matches!(snapshot.list(&Mask::parse(mask).unwrap()), ListAnswer::Deferred(_));
+        assert!(!is_deferred("metadata,spec,status.phase"));
+        CacheBudget::of_process().set_limit(0);
+        assert_eq!(["metadata,spec", "metadata.name"].map(is_deferred), [true, false]);
     }
 
     #[test]

@@ -183,6 +183,7 @@ mod tests {
 
     use super::super::chunk::{MAX_BYTES, MAX_PODS};
     use super::*;
+    use crate::pod::list::ListBuilder;
     use crate::pod::testing::{PodSketch, record_of};
     use crate::wire::Mask;
 
@@ -201,7 +202,9 @@ mod tests {
         let chunks: Vec<_> = table.chunks().collect();
         for chunk in &chunks {
             let bytes: usize = chunk.records().iter().map(|record| record.list_element().len()).sum();
-            assert_eq!(chunk.body(&Mask::All).concat().len(), bytes);
+            let mut list = ListBuilder::new(&Mask::All);
+            chunk.add_to(&mut list);
+            assert_eq!(list.finish().into_parts()[1..].concat().len(), bytes);
             assert!(chunk.records().len() <= MAX_PODS);
             assert!(bytes <= MAX_BYTES || chunk.records().len() == 1);
             assert!(!chunk.is_empty() || chunks.len() == 1);

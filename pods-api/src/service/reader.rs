@@ -13,7 +13,7 @@ use super::admission::Service;
 use super::caller::Caller;
 use super::refusal::Refusal;
 use crate::access::Grant;
-use crate::pod::{ArcCellGuard, Record, Revision, Selector, Snapshot};
+use crate::pod::{ArcCellGuard, ListAnswer, Record, Revision, Selector, Snapshot};
 use crate::watch::{ContainerFields, ContainerWatcher, Contract, View, WatchOptions, Watcher};
 use crate::wire::Mask;
 
@@ -151,9 +151,14 @@ impl VisiblePods<'_> {
     /// Returns the selected pods, sorted by UID, as the parts of one gRPC message.
     #[must_use]
     pub fn list_message(&self, selection: &Selection, fields: &VisibleFields) -> Arc<[Bytes]> {
+        self.list(selection, fields).into_parts()
+    }
+
+    /// The same, but leaves parts for later if the budget of the caches has no room.
+    pub(crate) fn list(&self, selection: &Selection, fields: &VisibleFields) -> ListAnswer {
         match &selection.0 {
-            None => self.snapshot.list_message(fields),
-            Some(selector) => self.snapshot.selected_list_message(selector, fields),
+            None => self.snapshot.list(fields),
+            Some(selector) => self.snapshot.selected_list(selector, fields),
         }
     }
 }

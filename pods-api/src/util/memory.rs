@@ -14,6 +14,16 @@ const EBPF_MAP_BYTES: u64 = 16 * MIB;
 /// What a start, a relist or a handover adds to the peak, in percent of the encoded pods.
 const PEAK_PERCENT: u64 = 250;
 
+/// What a pod needs beside its encoding if the runtime has its sandbox or its containers.
+const RUNTIME_POD_BYTES: u64 = 16 << 10;
+
+/// The peak of a restart, in percent of the heap before. That was measured for pods whose status differs
+/// between the sources.
+const RESTART_PERCENT_OF_HEAP: u64 = 133;
+
+/// The caches may take this part of the memory limit.
+const CACHE_PERCENT: u64 = 25;
+
 /// The least that a server without pods needs, once the kernel has reclaimed the pages of its binary.
 pub(crate) const RESERVED_BYTES: u64 = 8 * MIB;
 
@@ -34,6 +44,18 @@ pub(crate) struct MemoryLimit {
     pub(crate) bytes: u64,
     /// What an operator must raise, such as `resources.limits.memory`.
     pub(crate) setting: &'static str,
+}
+
+/// What the memory that the server needs follows from.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct MemoryUse {
+    /// The size of the encoded pods.
+    pub(crate) pod_bytes: u64,
+    /// The number of pods that have a sandbox or a container.
+    pub(crate) runtime_pods: u64,
+    pub(crate) has_ebpf: bool,
+    /// The anonymous memory of the process, without the caches.
+    pub(crate) heap_bytes: u64,
 }
 
 /// The most bytes of objects that one list of a source may have. The default is a fixed size.
@@ -113,10 +135,22 @@ impl fmt::Display for MemoryLimit {
     }
 }
 
-/// The most memory that a restart needs with this many bytes of encoded pods.
-pub(crate) fn restart_bytes(pod_bytes: u64, has_ebpf: bool) -> u64 {
-    let map_bytes = if has_ebpf { EBPF_MAP_BYTES } else { 0 };
-    PROGRAM_BYTES + map_bytes + pod_bytes.saturating_mul(PEAK_PERCENT) / 100
+impl MemoryUse {
+    /// The most memory that the server needs without its caches, which is in a restart. The measured heap
+    /// counts if it needs more than the formula expects.
+    pub(crate) fn needed_bytes(&self) -> u64 {
+        let pods = self.pod_bytes.saturating_mul(PEAK_PERCENT) / 100 + self.runtime_pods * RUNTIME_POD_BYTES;
+        let by_formula = PROGRAM_BYTES + pods;
+        let by_measurement = RESERVED_BYTES + self.heap_bytes.saturating_mul(RESTART_PERCENT_OF_HEAP) / 100;
+        let map_bytes = if self.has_ebpf { EBPF_MAP_BYTES } else { 0 };
+        by_formula.max(by_measurement) + map_bytes
+    }
+
+    /// The limit of the caches: a fixed part of the memory, or less if the pods need the rest.
+    pub(crate) fn cache_bytes(&self, limit: MemoryLimit) -> u64 {
+        let free_bytes = limit.bytes.saturating_sub(self.needed_bytes());
+        free_bytes.min(limit.bytes / 100 * CACHE_PERCENT)
+    }
 }
 
 fn advice(memory: Option<MemoryLimit>) -> String {
@@ -146,7 +180,19 @@ mod tests {
     fn list_is_never_refused_while_a_restart_would_fit() {
         for memory_mib in [64, 128, 768, 4000] {
             let refused_bytes = budget_with(memory_mib).remaining_bytes() as u64;
-            assert!(restart_bytes(refused_bytes, false) > memory_mib * MIB, "{memory_mib} MiB");
+            let usage = MemoryUse { pod_bytes: refused_bytes, ..MemoryUse::default() };
+            assert!(usage.needed_bytes() > memory_mib * MIB, "{memory_mib} MiB");
+        }
+    }
+
+    #[test]
+    fn caches_get_a_quarter_of_the_memory_unless_the_pods_need_it() {
+        let limit = MemoryLimit { bytes: 800 * MIB, setting: "the limit" };
+        for (pod_mib, heap_mib, cache_mib) in [(28, 35, 200), (240, 290, 160), (28, 500, 127), (400, 480, 0)]
+        {
+            let usage =
+                MemoryUse { pod_bytes: pod_mib * MIB, heap_bytes: heap_mib * MIB, ..MemoryUse::default() };
+            assert_eq!(usage.cache_bytes(limit) / MIB, cache_mib, "{usage:?}");
         }
     }
 

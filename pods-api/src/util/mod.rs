@@ -1,6 +1,7 @@
 //! Small parts that several modules use, and that know nothing of pods.
 
 pub(crate) mod blocking;
+pub(crate) mod cache_budget;
 pub(crate) mod causes;
 pub(crate) mod commit;
 pub(crate) mod connector;

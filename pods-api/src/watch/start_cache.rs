@@ -1,8 +1,9 @@
 //! Messages that the watches of a view share while they start.
 //!
 //! After a restart, a thousand clients may ask for the same fields of the same pods, or miss the same
-//! changes. Each pod and each change is then encoded once, not a thousand times. The messages are dropped
-//! when no watch of the view is starting any more. Until then they count as memory that slow watches keep.
+//! changes. Each pod and each change is then encoded once, not a thousand times. A message is kept only if
+//! another watch is starting, and the [`CacheBudget`] has room. The messages are dropped when no watch of the
+//! view is starting any more. Until then they also count as memory that slow watches keep.
 
 use std::sync::{Arc, Weak};
 
@@ -11,27 +12,32 @@ use super::message::EventMessage;
 use super::sync::Mutex;
 use super::view::View;
 use crate::pod::{ArcCell, ByteMeter, Charge, PodChange, PodUid, Record, Revision};
-
-/// The limit of messages in each map. It is reached only if many pods change while a client does not read its
-/// initial sync.
-const MAX_MESSAGES: usize = 16 * 1024;
+use crate::util::cache_budget::{CacheBudget, CacheRoom};
 
 /// The messages of one view.
 #[derive(Debug)]
 pub(super) struct StartCache {
-    /// The ADDED message of each pod.
-    added: SharedMap<PodUid, Arc<CachedMessage>>,
-    /// The log entry for each missed change. `None` if the change needs none in this view.
-    missed: SharedMap<Revision, Option<Arc<LogEntry>>>,
+    added: SharedMap<PodUid, AddedMessage>,
+    missed: SharedMap<Revision, MissedEntry>,
     meter: ByteMeter,
 }
 
+/// The ADDED message of a pod.
 #[derive(Debug)]
-struct CachedMessage {
+struct AddedMessage {
     /// The revision of the pod's record.
     revision: Revision,
     message: EventMessage,
     _charge: Charge,
+    _room: CacheRoom,
+}
+
+/// The log entry for a missed change.
+#[derive(Debug)]
+struct MissedEntry {
+    /// `None` if the change needs none in this view.
+    entry: Option<Arc<LogEntry>>,
+    _room: CacheRoom,
 }
 
 /// The cache that the starting watches of one view currently share. The watches own it.
@@ -41,7 +47,7 @@ pub(super) struct CurrentStartCache(Mutex<Weak<StartCache>>);
 /// A map to which all watches add. Readers do not wait. If two watches miss the same value at once, both
 /// encode it.
 #[derive(Debug)]
-struct SharedMap<K: Eq + std::hash::Hash, V>(ArcCell<imbl::HashMap<K, V>>);
+struct SharedMap<K: Eq + std::hash::Hash, V>(ArcCell<imbl::HashMap<K, Arc<V>>>);
 
 impl CurrentStartCache {
     pub(super) fn new() -> Self {
@@ -64,49 +70,52 @@ impl CurrentStartCache {
 
 impl StartCache {
     /// Returns the ADDED message of a pod.
-    pub(super) fn added(&self, view: &View, record: &Record) -> EventMessage {
-        let is_current = |cached: &Arc<CachedMessage>| cached.revision == record.revision();
-        let cached = self.added.get_or_insert(record.uid(), is_current, || {
-            let message = view.added(record);
+    pub(super) fn added(self: &Arc<Self>, view: &View, record: &Record) -> EventMessage {
+        let revision = record.revision();
+        if let Some(cached) = self.added.get(record.uid()).filter(|cached| cached.revision == revision) {
+            return cached.message.clone();
+        }
+        let message = view.added(record);
+        if let Some(room) = self.room_for(message.len()) {
             let charge = self.meter.charge(message.len());
-            Arc::new(CachedMessage { revision: record.revision(), message, _charge: charge })
-        });
-        cached.message.clone()
+            let cached = AddedMessage { revision, message: message.clone(), _charge: charge, _room: room };
+            self.added.insert(record.uid(), cached);
+        }
+        message
     }
 
     /// Returns the log entry for a missed change.
-    pub(super) fn missed(&self, view: &View, change: &Arc<PodChange>) -> Option<Arc<LogEntry>> {
-        let encode = || LogEntry::new(view.event(change), change, &self.meter).map(Arc::new);
-        self.missed.get_or_insert(&change.revision(), |_| true, encode)
+    pub(super) fn missed(self: &Arc<Self>, view: &View, change: &Arc<PodChange>) -> Option<Arc<LogEntry>> {
+        if let Some(cached) = self.missed.get(&change.revision()) {
+            return cached.entry.clone();
+        }
+        let message = view.event(change);
+        let bytes = message.as_ref().map_or(0, EventMessage::len);
+        let entry = LogEntry::new(message, change, &self.meter).map(Arc::new);
+        if let Some(room) = self.room_for(bytes) {
+            self.missed.insert(&change.revision(), MissedEntry { entry: entry.clone(), _room: room });
+        }
+        entry
+    }
+
+    /// Takes room for a message, unless no other watch could use it.
+    fn room_for(self: &Arc<Self>, bytes: usize) -> Option<CacheRoom> {
+        let is_shared = Arc::strong_count(self) > 1;
+        if is_shared { CacheBudget::of_process().take(bytes) } else { None }
     }
 }
 
-impl<K: Clone + Eq + std::hash::Hash, V: Clone> SharedMap<K, V> {
+impl<K: Clone + Eq + std::hash::Hash, V> SharedMap<K, V> {
     fn new() -> Self {
         Self(ArcCell::default())
     }
 
-    /// Returns the value of a key. Creates it if there is none, or if `is_current` rejects it.
-    fn get_or_insert(&self, key: &K, is_current: impl Fn(&V) -> bool, create: impl FnOnce() -> V) -> V {
-        if let Some(value) = self.get(key).filter(is_current) {
-            return value;
-        }
-        self.insert(key, create())
-    }
-
-    fn get(&self, key: &K) -> Option<V> {
+    fn get(&self, key: &K) -> Option<Arc<V>> {
         self.0.load().get(key).cloned()
     }
 
-    /// Stores a value unless the map is full, and returns it.
-    fn insert(&self, key: &K, value: V) -> V {
-        self.0.update(|values| {
-            let mut values = values.clone();
-            if values.len() < MAX_MESSAGES {
-                values.insert(key.clone(), value.clone());
-            }
-            values
-        });
-        value
+    fn insert(&self, key: &K, value: V) {
+        let value = Arc::new(value);
+        self.0.update(|values| values.update(key.clone(), value.clone()));
     }
 }

@@ -1,9 +1,10 @@
 //! The open calls of one connection.
 //!
-//! ListPods, GetPod and most lookups are answered as soon as their request is complete. Watches and tower
-//! calls stay open, and send messages when there are new ones. A *tower call* is a call of a tower service:
-//! health, reflection or podsapi.v1. All work uses the caller's budget. If the client has reset a stream,
-//! nothing is sent on it, and the stream's `Reset` event ends the call.
+//! ListPods, GetPod and most lookups are answered as soon as their request is complete, unless a list has
+//! found no room in the caches. Watches and tower calls stay open, and send messages when there are new ones.
+//! A *tower call* is a call of a tower service: health, reflection or podsapi.v1. All work uses the caller's
+//! budget. If the client has reset a stream, nothing is sent on it, and the stream's `Reset` event ends the
+//! call.
 
 mod answer;
 mod state;
@@ -50,9 +51,9 @@ pub(super) struct Calls {
     caller: Arc<Caller>,
     server: Arc<GrpcServer>,
     deadlines: Deadlines,
-    /// The number of open watches and tower calls.
+    /// The number of open watches, deferred lists and tower calls.
     streaming_calls: usize,
-    /// The memory that unfinished requests and tower calls can need.
+    /// The memory that unfinished requests, deferred lists and tower calls can need.
     request_bytes: usize,
     /// The streams of calls that may have something to send, each once. Can contain calls that have ended.
     ready: ShortQueue<StreamId>,
@@ -150,7 +151,7 @@ impl Calls {
         self.deadlines.next()
     }
 
-    /// The memory that unfinished requests and tower calls can need.
+    /// The memory that unfinished requests, deferred lists and tower calls can need.
     pub(super) fn request_bytes(&self) -> usize {
         self.request_bytes
     }
@@ -189,7 +190,7 @@ impl Calls {
                 }
             }
             // The server does not need the rest of this request.
-            Some(CallState::Watch(_) | CallState::Containers(_)) | None => {}
+            Some(CallState::List(_) | CallState::Watch(_) | CallState::Containers(_)) | None => {}
         }
     }
 
@@ -228,6 +229,12 @@ impl Calls {
         let Some(call) = self.open.get_mut(stream) else { return };
         let end = match &mut call.state {
             CallState::Request(_) => return,
+            CallState::List(list) => {
+                self.request_bytes -= list.parts.unsent_bytes();
+                let end = list.pump(http2, stream, budget);
+                self.request_bytes += list.parts.unsent_bytes();
+                end
+            }
             CallState::Watch(watch) => watch.pump(http2, budget),
             CallState::Containers(watcher) => containers::pump(watcher, http2, stream, budget),
             CallState::Tower(_) => return self.pump_tower(http2, stream, budget),
@@ -314,6 +321,7 @@ impl Calls {
         let counters = self.server.counters();
         match &call {
             CallState::Request(request) => counters.count(request.api, request.method, code),
+            CallState::List(list) => counters.count_timed(list.api, Method::List, code, list.received_at),
             CallState::Watch(watch) => counters.count(watch.api, Method::Watch, code),
             CallState::Containers(_) => counters.count(Api::Node, Method::Watch, code),
             // Calls of health and reflection have no method, and are not counted.

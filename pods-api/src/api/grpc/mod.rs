@@ -9,6 +9,7 @@ mod counters;
 mod deadlines;
 mod head;
 mod limits;
+mod list_call;
 mod lookup;
 mod message;
 mod node;

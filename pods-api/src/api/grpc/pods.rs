@@ -8,7 +8,7 @@ use super::head::Metadata;
 use super::options::LastMask;
 use super::status::Status;
 use crate::net::transport::WorkBudget;
-use crate::pod::Revision;
+use crate::pod::{ListAnswer, Revision};
 use crate::service::{PodReader, WatchRequest};
 use crate::watch::{Contract, Watcher};
 use crate::wire::varint::Fields;
@@ -20,17 +20,16 @@ pub(super) struct PodsResponse {
     pub(super) parts: smallvec::SmallVec<[Bytes; 4]>,
 }
 
-/// Answers ListPods.
+/// Answers ListPods. Also returns the revision of the pods.
 pub(super) fn list(
     reader: PodReader<'_>,
     metadata: &Metadata,
     last_mask: &mut LastMask,
-) -> Result<PodsResponse, Status> {
+) -> Result<(Revision, ListAnswer), Status> {
     let fields = metadata.fields(reader, last_mask)?;
     let selection = metadata.selection(reader)?;
     let pods = reader.pods();
-    let parts = pods.list_message(&selection, &fields).iter().cloned().collect();
-    Ok(PodsResponse { revision: Some(pods.revision()), parts })
+    Ok((pods.revision(), pods.list(&selection, &fields)))
 }
 
 /// Answers GetPod. An invalid mask fails the call whether or not the pod exists.

@@ -12,7 +12,7 @@
 use bytes::Bytes;
 
 use super::metadata::served_metadata;
-use crate::pod::{NodeUid, Record, Revision};
+use crate::pod::{CachedAnswer, NodeUid, Record, Revision};
 use crate::wire::{Mask, number, put_pod_member, put_pod_members_after};
 
 /// Where the text after the type begins.
@@ -89,6 +89,12 @@ impl PodJson {
     /// The member `"metadata":{…}`.
     pub(crate) fn metadata(&self) -> &[u8] {
         &self.text[TYPE.len()..self.metadata_end]
+    }
+}
+
+impl CachedAnswer for PodJson {
+    fn copy_mut(&mut self) -> &mut Bytes {
+        &mut self.text
     }
 }
 

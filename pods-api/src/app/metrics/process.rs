@@ -7,6 +7,7 @@ use procfs::ProcError;
 use procfs::process::{LimitValue, Limits, Process, Stat};
 
 use super::Scrape;
+use crate::util::cache_budget::CacheBudget;
 use crate::util::commit::commit;
 
 /// What `/proc` says about this process.
@@ -59,6 +60,17 @@ pub(crate) fn cpu_wait(scrape: &mut Scrape<'_>, wait: Duration) -> fmt::Result {
 pub(crate) fn memory_limit(scrape: &mut Scrape<'_>, bytes: Option<u64>) -> fmt::Result {
     let help = "The lowest memory limit of the server's cgroup and its parents; absent without a limit";
     scrape.optional_gauge("pods_api_memory_limit_bytes", help, bytes)
+}
+
+/// The copies of pods that only save time.
+pub(crate) fn caches(scrape: &mut Scrape<'_>) -> fmt::Result {
+    let budget = CacheBudget::of_process();
+    let help = "Memory of the copies that only save time: answers with masks, starting watches, JSON and zero-copy pages";
+    scrape.gauge("pods_api_cache_bytes", help, budget.used_bytes())?;
+    let help = "The most memory that these copies may use now";
+    scrape.gauge("pods_api_cache_limit_bytes", help, budget.limit_bytes())?;
+    let help = "Parts of answers that found no room in the caches, and so cost more CPU time";
+    scrape.counter("pods_api_cache_refusals", help, budget.refusals())
 }
 
 /// Version, uptime and resource usage of this process.

@@ -319,6 +319,7 @@ impl<S: FnMut(Update)> PodSource<S> {
         self.report.is_connected = true;
         self.report.since = Instant::now().into();
         self.report.problem = None;
+        self.report.is_list_refused = false;
         tracing::info!(pods = self.sent.len(), "connected to the API server");
         self.send_feed(PodFeed::Current);
         Some(Update::Connected(SourceId::ApiServer))
@@ -355,6 +356,7 @@ impl<S: FnMut(Update)> PodSource<S> {
             tracing::warn!("no {missing} from the API server: {problem}");
             self.report.problem = Some(problem);
         }
+        self.report.is_list_refused = reason == RestartReason::TooLarge;
         self.send_feed(if reason.is_own_fault() { PodFeed::Rejected } else { PodFeed::Failed });
         (self.sink)(Update::Disconnected(SourceId::ApiServer));
     }

@@ -22,6 +22,8 @@ pub(crate) struct ApiServerReport {
     pub last_response: Option<Instant>,
     /// If connected, why the API server sends no changes. Else why there is no connection, and how to fix it.
     pub problem: Option<String>,
+    /// Whether that problem is a list that does not fit into the memory.
+    pub is_list_refused: bool,
     /// When the next attempt to connect begins. `None` before the first one has failed.
     pub next_attempt: Option<Instant>,
     /// The message to show if the server cannot get the Node object.
@@ -45,6 +47,7 @@ impl ApiServerReport {
             since: now,
             last_response: None,
             problem: None,
+            is_list_refused: false,
             next_attempt: None,
             restriction: None,
             lists: 0,

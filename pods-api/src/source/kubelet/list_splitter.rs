@@ -5,25 +5,24 @@
 use bytes::{Buf as _, Bytes, BytesMut};
 
 use super::error::UpstreamError;
-use crate::util::memory::ListBudget;
 use crate::wire::varint::Fields;
 
 /// `ListPodsResponse.pods`.
 const PODS_FIELD: u32 = 1;
 
 /// Buffers the part of a body that is not a whole pod yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ListSplitter {
     buffer: BytesMut,
     /// The length of the rest of the message, from the start of `buffer`. `None` until its prefix has
     /// arrived.
     rest: Option<usize>,
-    budget: ListBudget,
 }
 
 impl ListSplitter {
-    pub(super) fn new(budget: ListBudget) -> Self {
-        Self { buffer: BytesMut::new(), rest: None, budget }
+    /// The size of the incomplete pod, once [`Self::next_pod`] has returned all others.
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
     }
 
     /// Appends the next piece of the body.
@@ -78,7 +77,6 @@ impl ListSplitter {
             return Err(UpstreamError::MalformedList("its message is compressed"));
         }
         let length = u32::from_be_bytes(length) as usize;
-        self.budget.spend(length)?;
         self.buffer.advance(prefix.len());
         Ok(Some(length))
     }
@@ -91,7 +89,6 @@ mod tests {
 
     use super::*;
     use crate::pod::put_message_prefix;
-    use crate::util::memory::ListLimit;
     use crate::wire::varint::{put_length_field, put_varint_field};
 
     fn body_of(message: &[u8]) -> Vec<u8> {
@@ -113,7 +110,7 @@ mod tests {
     }
 
     fn split(body: &[u8], piece_bytes: usize) -> Result<Vec<Bytes>, UpstreamError> {
-        let mut splitter = ListSplitter::new(ListLimit::default().budget());
+        let mut splitter = ListSplitter::default();
         let mut pods = Vec::new();
         for piece in body.chunks(piece_bytes) {
             splitter.push(piece);
@@ -150,7 +147,7 @@ mod tests {
         let cases: [(&[u8], &str); 5] = [
             (&[body_of(b""), body_of(&message())].concat(), "more than one message"),
             (b"\x01\0\0\0\0", "compressed"),
-            (b"\0\xff\xff\xff\xff", "list is larger than 256 MiB"),
+            (b"\0\xff\xff\xff\xff", "incomplete"),
             (&body_of(b"\x08\x01"), "wrong wire type"),
             (&body_of(b"\x0a\x05abc"), "not protobuf"),
         ];

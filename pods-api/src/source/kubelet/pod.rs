@@ -71,15 +71,21 @@ impl KubeletPod {
 }
 
 impl ListedPods {
-    /// Reads the next pod. Keeps no reference to `pod`, which is a slice of a larger buffer.
-    pub(super) fn add(&mut self, pod: &Bytes, config: &UpstreamConfig) {
+    /// Reads the next pod. Keeps no reference to `pod`, which is a slice of a larger buffer. Returns the
+    /// bytes that stay in memory, which can be less than half: the kubelet also sends `managedFields`.
+    pub(super) fn add(&mut self, pod: &Bytes, config: &UpstreamConfig) -> usize {
         let served = config.served.load();
         match KubeletPod::read(pod, &served) {
             Ok(listed) => {
                 let pod = config.pool.share_with_served(&listed.uid, &listed.pod, &served);
+                let kept_bytes = pod.len();
                 self.pods.push(KubeletPod { pod, ..listed });
+                kept_bytes
             }
-            Err(error) => self.invalid.push((Bytes::copy_from_slice(pod), error)),
+            Err(error) => {
+                self.invalid.push((Bytes::copy_from_slice(pod), error));
+                pod.len()
+            }
         }
     }
 

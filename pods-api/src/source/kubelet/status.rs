@@ -21,6 +21,8 @@ pub(crate) struct UpstreamReport {
     pub current_at: Option<Instant>,
     /// Why there is no connection.
     pub problem: Option<String>,
+    /// Whether that problem is a list that does not fit into the memory.
+    pub is_list_refused: bool,
     /// When the next attempt to connect begins. `None` before the first one has failed.
     pub next_attempt: Option<Instant>,
     /// The number of lists, including the initial events of watches.
@@ -49,6 +51,7 @@ impl UpstreamReport {
             last_list: None,
             current_at: None,
             problem: None,
+            is_list_refused: false,
             next_attempt: None,
             lists: 0,
             watches: 0,

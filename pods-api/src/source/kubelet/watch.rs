@@ -19,6 +19,7 @@ use super::error::UpstreamError;
 use super::list_splitter::ListSplitter;
 use super::pod::ListedPods;
 use crate::pod::PodUid;
+use crate::util::memory::{ListBudget, ListTooLarge};
 
 const WATCH: &str = "WatchPods";
 const LIST: &str = "ListPods";
@@ -36,6 +37,7 @@ struct IncomingList<'a> {
     /// The timeout is for the kubelet, so this moves by the time that reading the pods takes.
     deadline: Instant,
     pods: ListedPods,
+    budget: ListBudget,
 }
 
 impl KubeletWatch {
@@ -49,14 +51,12 @@ impl KubeletWatch {
         let response = answer.map_err(|status| UpstreamError::call(WATCH, status))?;
         let mut watch = Self(response.into_inner());
 
-        let mut budget = config.list_limit.budget();
         loop {
             let event = list.wait_for(watch.next_event()).await??;
             if event.r#type() == EventType::InitialSyncComplete {
                 return Ok((list.pods, watch));
             }
-            budget.spend(event.pod.len())?;
-            list.add(&event.pod);
+            list.add(&event.pod)?;
         }
     }
 
@@ -72,7 +72,8 @@ impl KubeletWatch {
 
 impl<'a> IncomingList<'a> {
     fn new(call: &'static str, config: &'a UpstreamConfig) -> Self {
-        Self { call, config, deadline: Instant::now() + config.call_timeout, pods: ListedPods::default() }
+        let deadline = Instant::now() + config.call_timeout;
+        Self { call, config, deadline, pods: ListedPods::default(), budget: config.list_limit.budget() }
     }
 
     async fn wait_for<T>(&self, step: impl Future<Output = T>) -> Result<T, UpstreamError> {
@@ -80,10 +81,11 @@ impl<'a> IncomingList<'a> {
         result.map_err(|_| UpstreamError::Timeout { call: self.call, timeout: self.config.call_timeout })
     }
 
-    fn add(&mut self, pod: &Bytes) {
+    fn add(&mut self, pod: &Bytes) -> Result<(), ListTooLarge> {
         let started = Instant::now();
-        self.pods.add(pod, self.config);
+        let kept_bytes = self.pods.add(pod, self.config);
         self.deadline += started.elapsed();
+        self.budget.spend(kept_bytes)
     }
 }
 
@@ -129,7 +131,7 @@ async fn read_list(response: http::Response<Body>, list: &mut IncomingList<'_>) 
     // An answer without a message has its status in the header section.
     let mut status = Status::from_header_map(response.headers());
     let mut body = response.into_body();
-    let mut splitter = ListSplitter::new(list.config.list_limit.budget());
+    let mut splitter = ListSplitter::default();
     while status.is_none()
         && let Some(frame) = list.wait_for(body.frame()).await?
     {
@@ -141,7 +143,10 @@ async fn read_list(response: http::Response<Body>, list: &mut IncomingList<'_>) 
             splitter.push(piece);
         }
         while let Some(pod) = splitter.next_pod()? {
-            list.add(&pod);
+            list.add(&pod)?;
+        }
+        if splitter.buffered_bytes() > list.budget.remaining_bytes() {
+            return Err(list.budget.exceeded().into());
         }
     }
 

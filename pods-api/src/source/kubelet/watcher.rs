@@ -316,6 +316,7 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
         (self.sink)(Update::Connected(SourceId::Upstream));
         self.report.link = UpstreamLink::Connected(Instant::now());
         self.report.problem = None;
+        self.report.is_list_refused = false;
         self.report.watches += 1;
         self.publish_report();
         tracing::info!(socket = %self.config.socket.display(), pods = self.sent.len(), "connected to the kubelet's Pods API");
@@ -353,6 +354,7 @@ impl<S: FnMut(Update)> KubeletWatcher<S> {
             self.report.link = UpstreamLink::Failing(Instant::now());
         }
         self.report.problem = Some(problem);
+        self.report.is_list_refused = matches!(error, UpstreamError::TooLarge(_));
     }
 
     fn publish_report(&self) {

@@ -3,6 +3,7 @@
 use pods_api_proto::documented::PodWatchResponse;
 
 use super::*;
+use crate::util::cache_budget::CacheBudget;
 use crate::wire::Mask;
 
 fn view(contract: Contract, mask: &str) -> View {
@@ -134,6 +135,26 @@ fn access_rule_can_hide_identity_and_deletion() {
             assert_eq!((metadata.uid(), &metadata.name, &metadata.deletion_timestamp), ("000", &None, &None));
         }
     }
+}
+
+#[test]
+fn starting_watches_keep_messages_only_for_each_other_and_within_the_budget() {
+    let budget = CacheBudget::of_process();
+    let node = Node::with_pods(50);
+    let subscribe =
+        || node.hub.subscribe(view(Contract::V1alpha1, "metadata"), WatchOptions::default()).unwrap();
+    let kept_bytes = |watcher: &mut Watcher| {
+        (0..40).for_each(|_| assert!(matches!(watcher.next(), Next::Message(_))));
+        budget.used_bytes()
+    };
+    assert_eq!(kept_bytes(&mut subscribe()), 0);
+
+    budget.set_limit(2_000);
+    let mut watchers = [subscribe(), subscribe()];
+    assert!(watchers.iter_mut().all(|watcher| (1..=2_000).contains(&kept_bytes(watcher))));
+    let rest = watchers.each_mut().map(|watcher| pods(watcher).len());
+    assert_eq!(rest, [11, 11], "ten pods, and INITIAL_SYNC_COMPLETE");
+    assert_eq!(budget.used_bytes(), 0);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use super::state::CallState;
 use crate::api::grpc::containers;
 use crate::api::grpc::counters::{Api, Method};
 use crate::api::grpc::limits::TOWER_CALL_COST;
+use crate::api::grpc::list_call::ListCall;
 use crate::api::grpc::lookup;
 use crate::api::grpc::message;
 use crate::api::grpc::pods::{self, PodsResponse};
@@ -16,6 +17,7 @@ use crate::api::grpc::status::Status;
 use crate::api::grpc::watches::WatchCall;
 use crate::net::http2::{Connection, RequestHead, StreamId};
 use crate::net::transport::WorkBudget;
+use crate::pod::{ListAnswer, Revision};
 use crate::watch::{ContainerWatcher, Watcher};
 
 impl Calls {
@@ -46,7 +48,7 @@ impl Calls {
             return self.fail_request(http2, stream, api, method, &status);
         };
 
-        // The arms that return leave the call open. All others end it with their outcome.
+        // The arms that return can leave the call open. All others end it with their outcome.
         let last_mask = &mut self.last_mask;
         let outcome = match method {
             Method::Watch if api == Api::Node => match containers::watch(reader, &metadata, &self.waker) {
@@ -63,7 +65,10 @@ impl Calls {
             },
             Method::Get => pods::get(reader, &metadata, last_mask, &message, budget),
             // Only ListPods is left, because a tower service gets the other methods.
-            _ => pods::list(reader, &metadata, last_mask),
+            _ => match pods::list(reader, &metadata, last_mask) {
+                Ok((revision, list)) => return self.send_list(http2, stream, api, revision, list, budget),
+                Err(status) => Err(status),
+            },
         };
 
         match outcome {
@@ -76,6 +81,32 @@ impl Calls {
                 self.server.counters().count_timed(api, method, Code::Ok, self.received_at);
             }
             Err(status) => self.fail_request(http2, stream, api, method, &status),
+        }
+    }
+
+    /// Sends a list. If it has deferred parts, adds it to the open calls.
+    fn send_list(
+        &mut self,
+        http2: &mut Connection,
+        stream: StreamId,
+        api: Api,
+        revision: Revision,
+        list: ListAnswer,
+        budget: &mut WorkBudget,
+    ) {
+        self.heads.send(http2, stream, Some(revision));
+        match list {
+            ListAnswer::Complete(parts) => {
+                for part in &*parts {
+                    response::send_data(http2, stream, part.clone());
+                }
+                response::send_fields(http2, stream, response::OK_TRAILERS.clone(), true);
+                self.server.counters().count_timed(api, Method::List, Code::Ok, self.received_at);
+            }
+            ListAnswer::Deferred(parts) => {
+                self.insert(stream, CallState::List(ListCall { api, received_at: self.received_at, parts }));
+                self.pump(http2, stream, budget);
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! The states of an open call.
 
 use crate::api::grpc::limits::REQUEST_BYTES;
+use crate::api::grpc::list_call::ListCall;
 use crate::api::grpc::request::WorkerRequest;
 use crate::api::grpc::tower::TowerCall;
 use crate::api::grpc::watches::WatchCall;
@@ -11,6 +12,8 @@ use crate::watch::ContainerWatcher;
 pub(in crate::api::grpc) enum CallState {
     /// The rest of the request.
     Request(WorkerRequest),
+    /// Room for the next part of its answer.
+    List(ListCall),
     /// The next change of its pods.
     Watch(WatchCall),
     /// The next change of its containers.
@@ -28,6 +31,7 @@ impl CallState {
     pub(super) fn request_bytes(&self) -> usize {
         match self {
             Self::Request(request) => REQUEST_BYTES + request.head.as_ref().map_or(0, RequestHead::size),
+            Self::List(call) => call.parts.unsent_bytes(),
             Self::Watch(_) | Self::Containers(_) => 0,
             Self::Tower(call) => call.expected_bytes,
         }
@@ -37,7 +41,7 @@ impl CallState {
     pub(super) fn has_head(&self) -> bool {
         match self {
             Self::Request(_) => false,
-            Self::Watch(_) | Self::Containers(_) => true,
+            Self::List(_) | Self::Watch(_) | Self::Containers(_) => true,
             Self::Tower(call) => call.has_head,
         }
     }

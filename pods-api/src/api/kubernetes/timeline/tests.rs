@@ -11,6 +11,7 @@ use super::*;
 use crate::pod::Record;
 use crate::pod::idle::IDLE_SWEEPS;
 use crate::pod::testing::{PodSketch, record_of};
+use crate::util::cache_budget::CacheBudget;
 use crate::wire::Mask;
 
 /// Plays the store: numbers changes and appends them.
@@ -182,9 +183,10 @@ fn idle_json_is_evicted_also_from_replaced_pods() {
     let web = store.add(&pod("u-1", "web"));
     store.modify(&web, &pod("u-1", "web").generation(2));
     let steps = store.timeline.load();
-    let texts: Vec<_> = steps.states().map(|pod| pod.json(&Mask::All, Dialect::ApiServer)).collect();
+    assert_eq!(steps.states().map(|pod| pod.json(&Mask::All, Dialect::ApiServer)).count(), 3);
+    assert!(CacheBudget::of_process().used_bytes() > 0);
     assert!((1..IDLE_SWEEPS).all(|_| !store.timeline.sweep()) && store.timeline.sweep());
-    assert_eq!(texts.iter().filter(|text| text.object().is_unique()).count(), 3);
+    assert_eq!(CacheBudget::of_process().used_bytes(), 0);
 }
 
 #[test]

@@ -300,8 +300,10 @@ async fn list_beyond_the_memory_changes_no_pod_until_the_limit_is_raised() {
         assert_eq!(fixture.store().pods.keys().collect::<Vec<_>>(), ["a"]);
         assert_eq!(fixture.report().restarts(RestartReason::TooLarge), 1);
         assert_eq!(fixture.facts.borrow().feed, PodFeed::Rejected);
+        assert!(fixture.report().is_list_refused);
 
         memory.lock().unwrap().bytes *= 2;
         fixture.eventually_equal().await;
+        assert!(!fixture.report().is_list_refused);
     }
 }

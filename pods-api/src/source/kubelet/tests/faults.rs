@@ -9,6 +9,7 @@ use tonic::Status;
 
 use super::fake::{pod, static_pod};
 use super::*;
+use crate::util::memory::RESERVED_BYTES;
 
 #[test]
 fn kubelet_that_starts_later_is_detected() {
@@ -164,7 +165,26 @@ fn list_beyond_the_memory_changes_no_pod_until_the_limit_is_raised() {
     }
     assert_eq!(fixture.report().watches, 1);
     assert_eq!(fixture.store().pods.keys().collect::<Vec<_>>(), ["a"]);
+    assert!(fixture.report().is_list_refused);
 
     fixture.memory.lock().unwrap().bytes = 768 * MIB;
     fixture.eventually_has(&["a", "b"]);
+    fixture.eventually("no refusal", |fixture| !fixture.report().is_list_refused);
+}
+
+#[test]
+fn limit_of_a_list_does_not_count_managed_fields() {
+    let mut fixture = Fixture::start(|_| {});
+    // The limit of a list is half of this.
+    fixture.memory.lock().unwrap().bytes = RESERVED_BYTES + 60_000;
+    let uids = ["a", "b", "c", "d", "e"];
+    for uid in uids {
+        let mut pod = pod(uid, "Running");
+        pod["metadata"]["managedFields"][0]["manager"] = "x".repeat(20_000).into();
+        fixture.kubelet.state().report(EventType::Added, &pod);
+    }
+    fixture.kubelet.start();
+    fixture.eventually_has(&uids);
+    fixture.wait_for_list();
+    assert_eq!(fixture.report().watches, 1);
 }
