@@ -1,10 +1,11 @@
 //! The peak of the resident memory of pods-api while it reads all pods: at a first start, a relist, a restart
-//! and a handover.
+//! and a handover. Also its peak with a memory limit, while ten agents start.
 //!
 //! The API server and the kubelet's Pods API are simulated, and have the same pods. The kubelet has rejected
 //! these pods, so they have no containers. The server runs without eBPF, whose maps do not grow with the
 //! pods.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -12,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::generate::{self, PodPlan, parse_node};
 use crate::launch::{self, RunningServer};
+use crate::load;
 use crate::measure::ServerCgroups;
 use crate::report::{Experiment, Figures, PODS_API, Unit, bytes, count};
 use crate::servers::SimulatedSources;
@@ -20,6 +22,12 @@ use crate::setup::{ExperimentSetup, STEP};
 const ROUNDS: usize = 3;
 /// Numbers and sizes of pods: large pods, many pods, and as many failed pods as a cluster keeps by default.
 const NODES: &[(usize, usize)] = &[(1_000, 30_000), (5_000, 10_000), (12_500, 15_000)];
+
+/// The memory limit of the chart.
+const CHART_LIMIT_BYTES: u64 = 768 << 20;
+/// The limit that an operator may choose instead, if the pods of a node have at most [`FEW_POD_BYTES`].
+const LOW_LIMIT_BYTES: u64 = 256 << 20;
+const FEW_POD_BYTES: usize = 30_000_000;
 
 /// The time for reading all lists. It is enough for a debug build on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -67,7 +75,7 @@ pub(crate) fn peaks(options: &PeakOptions, setup: &ExperimentSetup) -> anyhow::R
 fn measure(row: &str, plan: PodPlan, figures: &mut Figures, setup: &ExperimentSetup) -> anyhow::Result<()> {
     setup.step(&format!("{row}: first start"))?;
     let node = MeasuredNode::new(plan, setup)?;
-    let first = node.start_server()?;
+    let first = node.start_server(ServerCgroups::default())?;
     let first_start = node.peak_after_lists(&first, 1)?;
     figures.add(row, "pods", Unit::Bytes, first.metric("pods_api_pod_bytes ")?);
 
@@ -80,13 +88,13 @@ fn measure(row: &str, plan: PodPlan, figures: &mut Figures, setup: &ExperimentSe
 
     setup.step(&format!("{row}: restart"))?;
     let started = Instant::now();
-    let restarted = node.start_server()?;
+    let restarted = node.start_server(ServerCgroups::default())?;
     node.wait_until(&restarted, READY_INTERVAL, || Ok(restarted.has_logged(" ready pods=")))?;
     let time_until_ready = started.elapsed();
     let restart = node.peak_after_lists(&restarted, 1)?;
 
     setup.step(&format!("{row}: handover"))?;
-    let successor = node.start_server()?;
+    let successor = node.start_server(ServerCgroups::default())?;
     let handover = node.peak_after_lists(&successor, 1)?;
 
     let peaks =
@@ -98,6 +106,18 @@ fn measure(row: &str, plan: PodPlan, figures: &mut Figures, setup: &ExperimentSe
     }
     figures.add(row, "highest", Unit::Bytes, highest as f64);
     figures.add(row, "ready after a restart", Unit::Micros, time_until_ready.as_secs_f64() * 1e6);
+    drop(restarted);
+    drop(successor);
+
+    setup.step(&format!("{row}: ten agents"))?;
+    let limit = if plan.pods * plan.pod_bytes <= FEW_POD_BYTES { LOW_LIMIT_BYTES } else { CHART_LIMIT_BYTES };
+    let limited = node.start_server(ServerCgroups::with_memory_limit(limit)?)?;
+    node.peak_after_lists(&limited, 1)?;
+    limited.reset_peak()?;
+    load::start_ten_agents(&limited.target, &node.kubernetes_socket(), plan.pods)
+        .with_context(|| format!("ten agents{}", limited.log_tail()))?;
+    figures.add(row, "ten agents", Unit::Bytes, limited.memory()?.peak as f64);
+    figures.add(row, "memory limit", Unit::Bytes, limit as f64);
     Ok(())
 }
 
@@ -114,7 +134,7 @@ impl<'a> MeasuredNode<'a> {
     }
 
     /// Starts a server. It takes over from one that runs.
-    fn start_server(&self) -> anyhow::Result<RunningServer> {
+    fn start_server(&self, cgroups: ServerCgroups) -> anyhow::Result<RunningServer> {
         let path = self.directory.path();
         let socket = path.join("run/pods.sock");
         let mut command =
@@ -122,8 +142,13 @@ impl<'a> MeasuredNode<'a> {
         command.args(["--sources", "apiserver,upstream", "--ebpf", "off", "--outage-probes", "off"]);
         command.arg("--kubeconfig").arg(path.join("kubeconfig"));
         command.arg("--kubelet-socket").arg(path.join("run/kubelet.sock"));
+        command.arg("--kubernetes-socket").arg(self.kubernetes_socket());
         command.arg("--state-dir").arg(path.join("state"));
-        RunningServer::spawn(PODS_API, command, socket, ServerCgroups::default())
+        RunningServer::spawn(PODS_API, command, socket, cgroups)
+    }
+
+    fn kubernetes_socket(&self) -> PathBuf {
+        self.directory.path().join("run/kubernetes.sock")
     }
 
     /// Waits until the server has this number of lists from the API server, and the kubelet's pods from both

@@ -131,6 +131,7 @@ fn peaks_are_measured_in_each_situation() {
         let peak = figure(peaks, row, column);
         assert!(peak > 0.0 && peak <= figure(peaks, row, "highest"), "{peaks}");
     }
+    assert!(figure(peaks, row, "ten agents") < figure(peaks, row, "memory limit"), "{peaks}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Loads a server over many connections and streams.
 //!
-//! Each load uses one thread, because the server has one CPU and the client the other one. Outcomes show how
-//! busy the client was, so that its limit is not mistaken for the server's.
+//! Each load whose speed is measured uses one thread, because the server has one CPU and the client the other
+//! one. Outcomes show how busy the client was, so that its limit is not mistaken for the server's.
 
 mod after_event;
 mod api_connection;
@@ -18,6 +18,7 @@ mod resume;
 mod single;
 mod sync;
 mod target;
+mod ten_agents;
 mod watchers;
 
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub(crate) use resume::{WatchStartCost, resume};
 pub(crate) use single::SingleCaller;
 pub(crate) use sync::{initial_sync, sync_sample};
 pub(crate) use target::{KUBELET_SOCKET, PODS_API_SOCKET, ServerProtocol, Target, get_calls, list_pods};
+pub(crate) use ten_agents::start_ten_agents;
 pub(crate) use watchers::Watchers;
 
 /// The longest time for which a load waits without calling its [`Observer`].

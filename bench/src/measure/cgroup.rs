@@ -1,7 +1,7 @@
 //! Creates cgroups for a server. They measure its highest memory use, including socket buffers. They can also
-//! limit its CPU time, because node agents often have such a limit.
+//! limit its CPU time or its memory, because node agents often have such limits.
 //!
-//! If this process may not create cgroups, the memory use is unknown, and a CPU quota is an error.
+//! If this process may not create cgroups, the memory use is unknown, and a limit is an error.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,6 +12,8 @@ use procfs::process::Process;
 
 /// The period of a quota. The kernel and Kubernetes have the same default.
 const PERIOD_MICROS: u64 = 100_000;
+
+const MEMORY_PEAK_FILES: [&str; 2] = ["memory.max_usage_in_bytes", "memory.peak"];
 
 /// The cgroups of one server, by default none. Dropping them removes them.
 #[derive(Debug, Default)]
@@ -38,9 +40,17 @@ impl ServerCgroups {
         // With cgroup v2, a process has only one cgroup, so the cgroup with the quota also measures the
         // memory.
         let is_shared = cpu.as_ref().is_some_and(|cpu| cpu.file == "cpu.max");
-        let memory_files = ["memory.max_usage_in_bytes", "memory.peak"];
-        let memory = if is_shared { None } else { Cgroup::create("memory", memory_files) };
+        let memory = if is_shared { None } else { Cgroup::create("memory", MEMORY_PEAK_FILES) };
         Ok(Self { memory, cpu })
+    }
+
+    /// Creates a cgroup with a memory limit.
+    pub(crate) fn with_memory_limit(bytes: u64) -> anyhow::Result<Self> {
+        let memory = Cgroup::create("memory", MEMORY_PEAK_FILES)
+            .context("a memory limit needs the right to create cgroups with the memory controller")?;
+        let limit_file = if memory.file == "memory.peak" { "memory.max" } else { "memory.limit_in_bytes" };
+        memory.write(limit_file, &bytes.to_string())?;
+        Ok(Self { memory: Some(memory), cpu: None })
     }
 
     /// Moves a process into the cgroups. Its later threads and children will be there, too.
