@@ -185,7 +185,8 @@ fn bytes_of(run: &[PagedPod]) -> Bytes {
 fn write(records: &[&Arc<Record>], layout: PageLayout) -> Option<Vec<PagedPod>> {
     let parts: Vec<_> = records.iter().map(|record| layout.parts(record)).collect();
     let length: usize = parts.as_flattened().iter().map(Bytes::len).sum();
-    let mapped_bytes = length.next_multiple_of(rustix::param::page_size());
+    // The usual size of a page. rustix's `page_size` crashes under valgrind, which counts our instructions.
+    let mapped_bytes = length.next_multiple_of(4096);
     let room = CacheBudget::of_process().take(mapped_bytes + records.len() * size_of::<PagedPod>())?;
     let mapping = room.fill(seal(parts.as_flattened()));
 
