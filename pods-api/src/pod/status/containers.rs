@@ -170,7 +170,6 @@ fn from_runtime(
     let is_running = state.running.is_some();
     let probes = probes::started_and_ready(context, spec, newest, &state);
     let size = resources::size(context, spec, newest, is_running);
-    let stop_signal = if spec.has_stop_signal { newest.stop_signal.as_deref() } else { None };
     v1::ContainerStatus {
         name: Some(spec.name.to_owned()),
         last_state: Some(v1::ContainerState { terminated: last_exit, ..Default::default() }),
@@ -187,7 +186,7 @@ fn from_runtime(
         user: user(context, spec, newest),
         allocated_resources_status: furthest_entry
             .map_or_else(Vec::new, |entry| entry.allocated_resources_status.clone()),
-        stop_signal: stop_signal.map(str::to_owned),
+        stop_signal: stop_signal(context, spec, newest),
     }
 }
 
@@ -229,6 +228,15 @@ fn user(context: &Context<'_>, spec: &SpecContainer<'_>, newest: &Container) -> 
     let shows_user =
         context.may_predict_settings() || context.entries_of(spec.name).any(|entry| entry.user.is_some());
     if shows_user { Some(convert::user(user)) } else { None }
+}
+
+/// The stop signal of the runtime's `newest` container. The kubelet reports it with the feature gate
+/// `ContainerStopSignals`, which is on from 1.38. Only a signal in the spec or in an earlier status shows that.
+fn stop_signal(context: &Context<'_>, spec: &SpecContainer<'_>, newest: &Container) -> Option<String> {
+    let signal = newest.stop_signal.as_deref()?;
+    let shows_signal =
+        spec.has_stop_signal || context.entries_of(spec.name).any(|entry| entry.stop_signal.is_some());
+    shows_signal.then(|| signal.to_owned())
 }
 
 /// The wait that the kubelet reports after the exit of this container, such as `CrashLoopBackOff`.

@@ -140,13 +140,23 @@ fn user_and_stop_signal_come_from_the_runtime() {
     };
     let entry = derive_container(&scene(pod().regular("a"), runtime()));
     assert_eq!(entry.user.unwrap().linux.unwrap().uid, Some(65_534));
-    // The kubelet reports a stop signal only if the spec has one.
+    // Nothing shows that the kubelet reports stop signals.
     assert_eq!(entry.stop_signal, None);
     let named = pod().regular("a").with(|container| {
         container.lifecycle =
             Some(v1::Lifecycle { stop_signal: Some("SIGUSR1".to_owned()), ..Default::default() });
     });
     assert_eq!(derive_container(&scene(named, runtime())).stop_signal.as_deref(), Some("SIGUSR1"));
+}
+
+#[test]
+fn restarted_container_has_a_stop_signal_if_the_kubelet_reports_them() {
+    let runtime = view().ready("s").exited("a", "a0", 7).running("a", "a1");
+    let runtime = runtime.with(|a| a.stop_signal = Some("SIGTERM".into()));
+    let base = status("Running").running("a", "a0");
+    let base = base.change(|s| s.container_statuses[0].stop_signal = Some("SIGTERM".to_owned()));
+    let entry = derive_container(&scene(pod().regular("a"), runtime).base(base));
+    assert_eq!((entry.container_id(), entry.stop_signal()), ("containerd://a1", "SIGTERM"));
 }
 
 #[test]
