@@ -3,6 +3,7 @@
 //! [`super::parse_json`] and [`super::parse_yaml`] read a manifest into this tree. Defaults are set on the
 //! tree, and [`super::encode_pod`] encodes it. So an error at any stage can name the line and the field.
 
+use std::collections::HashSet;
 use std::fmt;
 
 /// How deep lists and objects can nest. A Pod needs 12 levels, its managedFields up to about 30. The limit
@@ -88,6 +89,22 @@ impl TreeNode {
         let Value::Object(members) = &self.value else { return None };
         let node = members.iter().rev().find(|member| &*member.key == key).map(|member| &member.value)?;
         (node.value != Value::Null).then_some(node)
+    }
+
+    /// The members of an object, also those that are `null`. Of several with one key, only the last is
+    /// returned. Other types of values have none.
+    pub(crate) fn distinct_members(&self) -> Vec<&ObjectMember> {
+        let Value::Object(members) = &self.value else { return Vec::new() };
+        let mut keys = HashSet::new();
+        let mut distinct: Vec<_> = members.iter().rev().filter(|member| keys.insert(&*member.key)).collect();
+        distinct.reverse();
+        distinct
+    }
+
+    /// The keys and values that [`TreeNode::get`] finds. A call of that for each key would take quadratic time.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &TreeNode)> {
+        let members = self.distinct_members().into_iter();
+        members.filter(|member| member.value.value != Value::Null).map(|member| (&*member.key, &member.value))
     }
 
     /// Like [`TreeNode::get`], to change the member in place.

@@ -4,8 +4,10 @@
 //! is a pointer. So a field that is not a pointer also gets its default if it is an empty string or 0. Values
 //! of the wrong type stay, and [`encode_pod`](crate::wire::encode_pod) reports them.
 
+use std::collections::HashSet;
+
 use super::validate::text;
-use crate::wire::{ObjectMember, Quantity, TreeNode, Value};
+use crate::wire::{Quantity, TreeNode, Value};
 
 /// The default value of a field.
 #[derive(Debug, Clone, Copy)]
@@ -192,19 +194,18 @@ fn pull_policy(image: &str) -> &'static str {
 /// Sets missing requests to the limits.
 fn set_requests_from_limits(container: &mut TreeNode) {
     let Some(resources) = container.get_mut("resources") else { return };
-    let Some(Value::Object(limits)) = resources.get("limits").map(|limits| limits.value.clone()) else {
-        return;
-    };
-    if limits.is_empty() {
+    let limits = resources.get("limits").map(TreeNode::distinct_members).unwrap_or_default();
+    let requests = resources.get("requests").into_iter().flat_map(TreeNode::entries);
+    let requested: HashSet<&str> = requests.map(|(name, _)| name).collect();
+    let missing: Vec<_> =
+        limits.into_iter().filter(|limit| !requested.contains(&*limit.key)).cloned().collect();
+    if missing.is_empty() {
         return;
     }
 
     set_default(resources, "requests", EmptyObject);
-    let Some(requests) = resources.get_mut("requests") else { return };
-    for ObjectMember { key, value } in limits {
-        if requests.get(&key).is_none() {
-            requests.set(&key, value);
-        }
+    if let Some(Value::Object(requests)) = resources.get_mut("requests").map(|requests| &mut requests.value) {
+        requests.extend(missing);
     }
 }
 
@@ -218,8 +219,7 @@ fn set_host_port(port: &mut TreeNode) {
 
 fn set_volume_defaults(volume: &mut TreeNode) {
     // A volume without a source is an `emptyDir`. An unknown member can be a source of a newer Kubernetes.
-    let may_be_source = |member: &ObjectMember| &*member.key != "name" && volume.get(&member.key).is_some();
-    let has_source = matches!(&volume.value, Value::Object(members) if members.iter().any(may_be_source));
+    let has_source = volume.entries().any(|(key, _)| key != "name");
     if !has_source {
         volume.set("emptyDir", TreeNode::new(Value::Object(Vec::new())));
     }

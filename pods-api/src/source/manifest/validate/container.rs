@@ -1,10 +1,10 @@
 //! Validates containers and init containers.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::super::problem::FieldPath;
 use super::{Validator, entries, items, number, syntax, text};
-use crate::wire::{Quantity, TreeNode, Value};
+use crate::wire::{TreeNode, Value};
 
 const PORTS: std::ops::RangeInclusive<i64> = 1..=65_535;
 
@@ -210,13 +210,16 @@ impl Validator {
     fn check_resources(&mut self, container: &TreeNode, at: &FieldPath<'_>) {
         let Some(resources) = container.get("resources") else { return };
         let at = at.field("resources");
+        let mut limits = HashMap::new();
         for list in ["limits", "requests"] {
             let at = at.field(list);
             for (name, node) in entries(resources, list) {
                 let at = at.key(name);
                 self.check_key_syntax(name, node, &at, syntax::QUALIFIED_NAME);
                 let Some(quantity) = self.check_quantity(node, &at) else { continue };
-                if list == "requests" && limit_of(resources, name).is_some_and(|limit| quantity > limit) {
+                if list == "limits" {
+                    limits.insert(name, quantity);
+                } else if limits.get(name).is_some_and(|limit| quantity > *limit) {
                     self.add_problem(node, &at, "is more than the limit");
                 }
             }
@@ -262,11 +265,4 @@ impl Validator {
             _ => self.add_problem(message, at, format!("only one of {} is allowed", fields.join(", "))),
         }
     }
-}
-
-/// Returns the limit of a resource. `None` if it is missing or invalid.
-fn limit_of(resources: &TreeNode, name: &str) -> Option<Quantity> {
-    let limit = resources.get("limits")?.get(name)?;
-    let (Value::String(text) | Value::Number(text)) = &limit.value else { return None };
-    Quantity::parse(text).ok()
 }

@@ -237,15 +237,9 @@ fn items<'node, 'path>(
     items.iter().enumerate().map(|(index, item)| (item, at.index(index)))
 }
 
-/// Iterates over the entries of a map field. If a key occurs several times, each of its entries has the last
-/// value.
+/// Iterates over the entries of a map field.
 fn entries<'a>(message: &'a TreeNode, field: &str) -> impl Iterator<Item = (&'a str, &'a TreeNode)> {
-    let map = message.get(field);
-    let members = match map.map(|map| &map.value) {
-        Some(Value::Object(members)) => members.as_slice(),
-        _ => &[],
-    };
-    members.iter().filter_map(move |member| Some((&*member.key, map?.get(&member.key)?)))
+    message.get(field).into_iter().flat_map(TreeNode::entries)
 }
 
 fn number(node: &TreeNode) -> Option<i64> {
