@@ -3,14 +3,15 @@
 //! The kubelet converts YAML to JSON with sigs.k8s.io/yaml, which uses go-yaml v2. This parser gives the same
 //! result: YAML 1.1 booleans and octal numbers, the first document only, the last of several equal keys, and
 //! merge keys. [`scalar`] has the rules for scalars. The syntax is that of granit-parser (YAML 1.2), which
-//! differs only in cases that do not occur in manifests. granit-parser reports the position of each value;
-//! parsers based on serde do not.
+//! reports the position of each value; parsers based on serde do not. [`repair`] rewrites the notations that
+//! are known to be valid only for go-yaml.
 //!
 //! The text is untrusted: its depth and the memory of the tree, with aliases expanded, are limited. Parsing
 //! does not recurse.
 
 mod encoding;
 mod events;
+mod repair;
 mod scalar;
 
 use std::borrow::Cow;
@@ -21,6 +22,7 @@ use serde_saphyr::granit_parser::{Event, Marker, ScalarStyle, ScanError, Span, T
 use super::tree::{MAX_DEPTH, ObjectMember, TextError, TreeNode, Value};
 pub(crate) use encoding::decode as decode_yaml_text;
 pub(crate) use events::YamlEvents;
+pub(crate) use repair::repair as repair_yaml;
 
 /// Memory for the tree of one text. A text of 10 MiB, the limit for manifests, with 500,000 values fits.
 const MAX_TREE_BYTES: usize = 32 << 20;
@@ -31,7 +33,8 @@ const MAX_TREE_BYTES: usize = 32 << 20;
 /// The text is not valid YAML, has no value, or exceeds a limit.
 pub fn parse_yaml(bytes: &[u8]) -> Result<TreeNode, TextError> {
     let text = encoding::decode(bytes)?;
-    Loader::new(&text).run()
+    let parsed = Loader::new(&text).run();
+    parsed.or_else(|error| Loader::new(&repair_yaml(&text).ok_or(error)?).run())
 }
 
 /// A sequence or mapping whose end the parser has not reached yet.
@@ -198,6 +201,9 @@ impl<'text> Loader<'text> {
     /// to do.
     fn syntax_error(&self, error: &ScanError) -> TextError {
         let at = error.marker();
+        if let Some(advice) = repair::advice(error) {
+            return error_at(at, advice);
+        }
         let has_tab_in_indentation =
             |line: &str| line.chars().take_while(|c| c.is_whitespace()).any(|c| c == '\t');
         if self.text.lines().nth(at.line().saturating_sub(1)).is_some_and(has_tab_in_indentation) {

@@ -3,6 +3,7 @@
 //! A line that begins with `---` ends a document. JSON objects can also follow each other without such a
 //! line.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use serde_json::value::RawValue;
@@ -27,7 +28,8 @@ pub(super) struct Budget(usize);
 pub(super) struct Document<'a> {
     /// Where the input has it.
     pub(super) range: Range<usize>,
-    text: &'a str,
+    /// The text in the input, unless that has a notation which the parser cannot read.
+    text: Cow<'a, str>,
     /// What the text means, with aliases expanded.
     pub(super) value: Value,
     /// The same, with line numbers.
@@ -67,11 +69,11 @@ impl Document<'_> {
     /// Returns the text with as few edits as it needs to mean `changed`.
     pub(super) fn rewrite(&self, changed: &Value) -> Result<String, Remark> {
         let attempt = || {
-            let layout = layout::parse(self.text, self.notation.is_json).ok()??;
+            let layout = layout::parse(&self.text, self.notation.is_json).ok()??;
             let is_added = |item: &Value| {
                 pod::is_added(item) || host_alias::is_added(item) || super::no_proxy::is_added(item)
             };
-            let text = edit::apply(self.text, self.notation, &layout, &self.value, changed, is_added)?;
+            let text = edit::apply(&self.text, self.notation, &layout, &self.value, changed, is_added)?;
             // YAML has more notations than `edit` knows. So never print a text without reading it again.
             let value = to_value(&parse_tree(&text, self.notation).ok()?, &mut Budget::new()).ok()?;
             (value == *changed).then_some(text)
@@ -95,7 +97,14 @@ pub(super) fn parse<'a>(input: &'a str, budget: &mut Budget) -> Result<Vec<Docum
         counted = start;
         let notation = Notation { is_json, newline: if text.contains("\r\n") { "\r\n" } else { "\n" } };
         let range = start..start + text.len();
-        let parsed = parse_one(text, notation, budget);
+        let mut text = Cow::Borrowed(text);
+        let mut parsed = parse_one(&text, notation, budget);
+        if parsed.is_err()
+            && let Some(repaired) = wire::repair_yaml(&text)
+        {
+            parsed = parse_one(&repaired, notation, budget);
+            text = Cow::Owned(repaired);
+        }
         let parsed = parsed.map_err(|error| Remark::new(lines_before + error.line, error.message))?;
         if let Some((tree, value)) = parsed {
             documents.push(Document { range, text, value, tree, lines_before, notation });
@@ -174,7 +183,11 @@ fn member<'a>(node: &'a LayoutNode, key: &str) -> Option<&'a LayoutNode> {
 }
 
 fn parse_tree(text: &str, notation: Notation) -> Result<TreeNode, TextError> {
-    if notation.is_json { wire::parse_json(text.as_bytes()) } else { wire::parse_yaml(text.as_bytes()) }
+    if notation.is_json {
+        wire::parse_json(text.as_bytes())
+    } else {
+        wire::parse_yaml(layout::with_final_line_break(text).as_bytes())
+    }
 }
 
 fn to_value(node: &TreeNode, budget: &mut Budget) -> Result<Value, Remark> {

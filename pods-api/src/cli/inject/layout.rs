@@ -3,6 +3,7 @@
 //! The parser's spans can include the blanks and comments after a value, and it has none for the `-` of an
 //! item. So this module also looks at the text.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use serde_saphyr::granit_parser::{Event, ScalarStyle};
@@ -88,7 +89,7 @@ impl LayoutEntry {
 
 /// Reads one document. Returns `None` if it is empty or `null`.
 pub(super) fn parse(text: &str, is_json: bool) -> Result<Option<LayoutNode>, Remark> {
-    let text = &simplify(text, is_json);
+    let text = &simplify(&with_final_line_break(text), is_json);
     let mut reader =
         LayoutReader { text, events: YamlEvents::new(text), cursor: 0, peeked: 0, line: 1, nodes: 0 };
     let mut root = None;
@@ -103,6 +104,11 @@ pub(super) fn parse(text: &str, is_json: bool) -> Result<Option<LayoutNode>, Rem
         }
     }
     Ok(root.filter(|root| !matches!(root.scalar(), Some("" | "~" | "null"))))
+}
+
+/// Unlike the kubelet, kubectl ends the last line of a file. A block scalar there gets that line break.
+pub(super) fn with_final_line_break(text: &str) -> Cow<'_, str> {
+    if text.ends_with('\n') { Cow::Borrowed(text) } else { Cow::Owned(format!("{text}\n")) }
 }
 
 /// Returns a text with the same layout that has only ASCII, because the parser counts characters and not

@@ -168,3 +168,23 @@ proptest! {
         check(&input);
     }
 }
+
+/// The arguments of the only container after `inject`.
+fn injected_arguments(arguments: &str) -> Value {
+    let input = format!("kind: Pod\nspec:\n  containers:\n  - args:{arguments}");
+    assert!(check(input.as_bytes()), "{input}");
+    let output = filter(input.as_bytes(), INJECT).unwrap().output;
+    objects(&output)[0]["spec"]["containers"][0]["args"].clone()
+}
+
+#[test]
+fn last_line_is_ended_as_kubectl_does() {
+    assert_eq!(injected_arguments("\n    - |\n      a"), json!(["a\n"]));
+    assert_eq!(injected_arguments("\n    - |+\n      a\n   "), json!(["a\n\n"]));
+    assert_eq!(injected_arguments("\n    - |+\n      a\n      "), json!(["a\n\n"]));
+}
+
+#[test]
+fn notations_of_go_yaml_are_injected() {
+    assert_eq!(injected_arguments(" [\n\t\"it\\'s\", -]# why\n"), json!(["it's", "-"]));
+}

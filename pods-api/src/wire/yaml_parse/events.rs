@@ -12,8 +12,9 @@ pub(crate) struct YamlEvents<'text>(Parser<'text, StrInput<'text>>);
 
 impl<'text> YamlEvents<'text> {
     pub(crate) fn new(text: &'text str) -> Self {
-        // By default, a line within brackets or quotes can have any indentation.
+        // By default, a line within brackets or quotes can begin with any number of spaces.
         let mut options = Options::default();
+        options.block_scalar_eof_without_line_feed = true;
         options.emit_anchor_events = true;
         options.emit_comments = false;
         Self(Parser::new_from_str_with_options(text, options))

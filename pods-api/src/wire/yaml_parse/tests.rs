@@ -213,6 +213,39 @@ fn tabs_are_allowed_except_in_the_indentation() {
 }
 
 #[test]
+fn block_scalar_gets_no_line_break_that_the_file_lacks() {
+    for header in ["|", "|+", ">"] {
+        parses(format!("a: {header}\n  text"), r#"{"a":"text"}"#);
+        parses(format!("a: {header}\n  text\n"), r#"{"a":"text\n"}"#);
+    }
+}
+
+#[test]
+fn notations_of_go_yaml_are_read() {
+    scalar("[apply, -f, -]", r#"["apply","-f","-"]"#);
+    scalar("[é, -, {b: -}, '-]', -]", r#"["é","-",{"b":"-"},"-]","-"]"#);
+    scalar("[\"-v\"]# for a while", r#"["-v"]"#);
+    scalar("[a#b,#c\n  'd'#e\n ]", r#"["a#b","d"]"#);
+    scalar(r#"["it\'s \\'\"\'", 'a\''']"#, r#"["it's \\'\"'","a\\'"]"#);
+    scalar("[\n\t\"a\",\n \t{b: [\n\t\t'c\td'\n\t]},\n\t]", r#"["a",{"b":["c\td"]}]"#);
+    parses("a:\r\n  b: [\r\n\tc,\r\n\td]\r\n", r#"{"a":{"b":["c","d"]}}"#);
+    // The text of a script stays as it is.
+    parses("a: |\n  [-]#\"\\'\nb: [-]\n", r#"{"a":"[-]#\"\\'\n","b":["-"]}"#);
+}
+
+#[test]
+fn error_after_a_repair_is_reported() {
+    fails("a: [-]\nb:\n\tc: 1\n", 3, 2, "a tab in the indentation");
+    fails(r#"a: "\'\d""#, 1, 4, r"write \\ for a backslash");
+}
+
+#[test]
+fn too_many_notations_to_repair_get_an_advice() {
+    let text = format!("a: [{}-]\n#{}\n", "-, ".repeat(20), " ".repeat(1 << 20));
+    assert_eq!(parse_yaml(text.as_bytes()).unwrap_err().message, r#"a lone - within brackets; write "-""#);
+}
+
+#[test]
 fn syntax_errors_have_a_position() {
     fails("a: b\n- c\n", 2, 3, "did not find expected key");
     fails("a: [1, 2\n", 1, 4, "unclosed bracket");
