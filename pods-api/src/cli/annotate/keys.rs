@@ -11,11 +11,16 @@ const MAX_KEYS: usize = 16;
 /// The length of a UID with dashes, and that of a static pod's UID.
 const UUID_CHARS: usize = 36;
 const HASH_CHARS: usize = 32;
+/// Enough for the directory of a pod's logs, which has its namespace and its name.
+const MAX_NAME_BYTES: usize = 384;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum LineKey {
     /// A UID in the name of a cgroup, which is certainly that of a pod.
     PodCgroup(String),
+    /// A UID that the text before it calls that of a pod, as in `podUID=`.
+    PodUid(String),
+    /// Text in the form of a UID. It can also be the ID of a request or a trace.
     Uid(String),
     ContainerId(String),
     CgroupId(u64),
@@ -43,7 +48,7 @@ impl LineKeys {
             // A process can name any pod in its arguments and files. Only its cgroup, and a container ID that
             // begins the row, are about the process itself.
             let id = columns.word(0, line).filter(|word| word.len() == ID_CHARS);
-            self.lasting.extend(id.and_then(|id| identifier(id, id)).map(|(key, _)| key));
+            self.lasting.extend(id.and_then(|id| identifier(b"", id, id)).map(|(key, _)| key));
             self.find_words(columns.cgroup_cell(line).unwrap_or_default());
             false
         } else {
@@ -56,7 +61,7 @@ impl LineKeys {
         } else if let Some(ColumnPid::Owner(number) | ColumnPid::Writer(number)) = column_pid {
             self.reused.clear();
             self.reused.extend(pid(number));
-        } else if self.lasting.iter().any(is_complete) {
+        } else if self.lasting.iter().any(names_pod) {
             self.reused.clear();
         } else if self.reused.is_empty() && line.iter().any(|byte| b".:".contains(byte)) {
             self.reused.extend(addresses(line).map(LineKey::Ip).take(MAX_KEYS));
@@ -93,7 +98,7 @@ impl LineKeys {
                 Some(b':') if after.starts_with(b"::/") && word == b"0" => has_cgroup_path = true,
                 _ => {}
             }
-            let (id, length) = identifier(rest, word).unzip();
+            let (id, length) = identifier(before, rest, word).unzip();
             self.lasting.extend(id);
             self.lasting.truncate(MAX_KEYS);
             self.reused.truncate(MAX_KEYS);
@@ -114,8 +119,8 @@ fn is_name_of_cgroup_id(before: &[u8], word: &[u8]) -> bool {
 }
 
 /// Returns the UID or the container ID with which `text` begins, and its length. `word` is the first word of
-/// the text.
-fn identifier(text: &[u8], word: &[u8]) -> Option<(LineKey, usize)> {
+/// the text, and `before` is the line up to it.
+fn identifier(before: &[u8], text: &[u8], word: &[u8]) -> Option<(LineKey, usize)> {
     let digits = word.strip_prefix(b"pod").unwrap_or(word);
     let prefix = word.len() - digits.len();
     if digits.len() < 8 || !digits.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
@@ -126,16 +131,39 @@ fn identifier(text: &[u8], word: &[u8]) -> Option<(LineKey, usize)> {
     let key = if digits.len() == 8 || length == HASH_CHARS {
         // The systemd driver writes underscores for dashes.
         let uid = Some(found.replace('_', "-")).filter(|uid| is_uid(uid))?;
-        if prefix > 0 { LineKey::PodCgroup(uid) } else { LineKey::Uid(uid) }
+        if prefix > 0 {
+            LineKey::PodCgroup(uid)
+        } else if introduces_pod(before) {
+            LineKey::PodUid(uid)
+        } else {
+            LineKey::Uid(uid)
+        }
     } else {
         (SHORTEST_ID..=ID_CHARS).contains(&length).then(|| LineKey::ContainerId(found.to_owned()))?
     };
     Some((key, prefix + length))
 }
 
-/// Whether a key is a UID or a whole container ID. The start of a container ID can also be a size or a time.
-fn is_complete(key: &LineKey) -> bool {
-    !matches!(key, LineKey::ContainerId(id) if id.len() < ID_CHARS)
+/// Whether the text before a UID says that it is a pod's.
+///
+/// The last name or path before it decides. Examples are `podUID=`, `"uid": "`, `deleted pod `,
+/// `/var/log/pods/shop_web_`, and the kubelet's `web_shop(`.
+fn introduces_pod(before: &[u8]) -> bool {
+    let recent = &before[before.len().saturating_sub(MAX_NAME_BYTES)..];
+    let mut fields = recent.rsplit(|byte| byte.is_ascii_whitespace() || b",;?&{".contains(byte));
+    let Some(field) = fields.find(|field| field.iter().any(u8::is_ascii_alphanumeric)) else { return false };
+    let field = field.to_ascii_lowercase();
+    let last_word = field.rsplit(|byte| !byte.is_ascii_alphanumeric()).find(|word| !word.is_empty());
+    let has_pod = field.windows(3).any(|it| it == b"pod");
+    has_pod || last_word == Some(b"uid") || (field.ends_with(b"(") && field.contains(&b'_'))
+}
+
+/// Whether a key names a pod even if that is deleted. The start of a container ID can also be a size or a time.
+fn names_pod(key: &LineKey) -> bool {
+    match key {
+        LineKey::ContainerId(id) => id.len() == ID_CHARS,
+        key => matches!(key, LineKey::PodUid(_)),
+    }
 }
 
 fn pid(number: u64) -> Option<LineKey> {

@@ -49,6 +49,38 @@ async fn annotated(input: impl Read) -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn only_the_uid_of_a_pod_hides_an_ip() {
+    let check = async |format: &str, expected: &str| {
+        for unknown in ["9d1c2e3f-0000-4000-8000-00000000dead", "feedfacefeedfacefeedfacefeedface"] {
+            let line = format!("peer 10.0.0.7:80 {}", format.replace("ID!", unknown));
+            let output = String::from_utf8(annotated(line.as_bytes()).await).unwrap();
+            assert_eq!(output, format!("{line}{expected}"));
+        }
+    };
+    for format in [
+        "0.004 502 ID!",
+        r#""GET /api/pods HTTP/1.1" "client" "ID!""#,
+        r#"{"pod":"web","trace_id":"ID!"}"#,
+        "uuid=ID!",
+        "/pods?request=ID!",
+        "traceparent: 00-ID!-00f067aa0ba902b7-01",
+    ] {
+        check(format, "\tshop/web").await;
+    }
+    for format in [
+        r#"pod="shop/old" podUID="ID!""#,
+        r#"{"name": "old", "uid": "ID!"}"#,
+        "K8S_POD_UID=ID!",
+        "deleted pod ID!",
+        "/var/log/pods/shop_old_ID!/main/0.log",
+        "/var/lib/kubelet/pods/ID!/volumes",
+        r#"syncing "old_shop(ID!)""#,
+    ] {
+        check(format, "").await;
+    }
+}
+
+#[tokio::test]
 async fn each_kind_of_key_names_its_pod_and_a_lasting_one_wins() {
     let (web, database, escaped) = (id("a"), id("b"), WEB.replace('-', "_"));
     for (line, expected) in [
