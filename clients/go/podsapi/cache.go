@@ -107,6 +107,17 @@ func (c *Cache) ByUID(uid types.UID) (Match, bool) {
 	return c.store.uids[uid].match()
 }
 
+// podOf returns the pod of a container or nil, and the container's image if the spec now has another one.
+func (c *Cache) podOf(container *Container) (pod *corev1.Pod, replacedImage string) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	e := c.store.uids[container.PodUID]
+	if e == nil || e.expired() {
+		return nil, ""
+	}
+	return e.pod, e.replacedImage(container.ID)
+}
+
 // ByName finds a pod by its name. It prefers a pod that is not deleted, and then one that does not terminate.
 func (c *Cache) ByName(namespace, name string) (Match, bool) {
 	c.mutex.RLock()

@@ -34,31 +34,8 @@ type ContainerMatch struct {
 	Pod *corev1.Pod
 	// Container is nil if the key identifies only the pod.
 	Container *Container
-}
-
-// The paths that [ContainerMatch.Image] needs.
-const imageFields = "spec.containers.name,spec.containers.image,spec.initContainers.name,spec.initContainers.image," +
-	"spec.ephemeralContainers.name,spec.ephemeralContainers.image"
-
-// Image returns the container's image, as the pod's spec names it. It is empty for a sandbox, and until the container has its
-// name. The cache adds the six fields for it to a field mask that has room for them.
-func (m ContainerMatch) Image() string {
-	if m.Container == nil || m.Container.Name == "" {
-		return ""
-	}
-	for _, containers := range [][]corev1.Container{m.Pod.Spec.Containers, m.Pod.Spec.InitContainers} {
-		for i := range containers {
-			if containers[i].Name == m.Container.Name {
-				return containers[i].Image
-			}
-		}
-	}
-	for i := range m.Pod.Spec.EphemeralContainers {
-		if container := &m.Pod.Spec.EphemeralContainers[i]; container.Name == m.Container.Name {
-			return container.Image
-		}
-	}
-	return ""
+	// The container's image, if the spec now has another one.
+	replacedImage string
 }
 
 // The values of podsapi.v1.ContainerEvent.Type.

@@ -39,7 +39,7 @@ type ContainerCache struct {
 // StartContainerCache starts a cache, which follows the server until ctx ends. The fields of the options are those of
 // the pods. It is empty at first: see [ContainerCache.WaitForSync].
 func StartContainerCache(ctx context.Context, options Options) *ContainerCache {
-	c := newContainerCache(startCache(ctx, options, Selector{}, conditionFields, imageFields))
+	c := newContainerCache(startCache(ctx, options, Selector{}, conditionFields, imageFields, statusImageFields))
 	client, err := NewClient(options)
 	if err != nil {
 		c.setHealth(err, true)
@@ -143,11 +143,11 @@ func (c *ContainerCache) match(own *slot, onlyPod bool) (ContainerMatch, bool) {
 	if own == nil {
 		return ContainerMatch{}, false
 	}
-	pod, ok := c.pods.ByUID(own.PodUID)
-	if !ok || onlyPod {
-		return ContainerMatch{Pod: pod.Pod}, ok
+	pod, replacedImage := c.pods.podOf(own.Container)
+	if pod == nil || onlyPod {
+		return ContainerMatch{Pod: pod}, pod != nil
 	}
-	return ContainerMatch{Pod: pod.Pod, Container: own.Container}, true
+	return ContainerMatch{Pod: pod, Container: own.Container, replacedImage: replacedImage}, true
 }
 
 // follow makes one call after the other until ctx ends.

@@ -117,6 +117,49 @@ func TestPodHasItsContainersAndEachItsImage(t *testing.T) {
 	equal(t, fmt.Sprintf("%q", images), `["" "a:1" "b:1"]`)
 }
 
+// podWithImage returns a pod whose container "a" has these images in the spec and in the status.
+func podWithImage(generation int64, id, wanted, reported string) *corev1.Pod {
+	pod := podWithUID("web")
+	pod.Generation = generation
+	pod.Spec.Containers = []corev1.Container{{Name: "a", Image: wanted}}
+	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "a", ContainerID: "containerd://" + id, Image: reported}}
+	return pod
+}
+
+func TestContainerKeepsItsImageWhenTheSpecChanges(t *testing.T) {
+	pods, writer := NewFakeCache(podWithImage(0, "old", "a:1", "docker.io/library/a:1"))
+	c, _ := NewFakeContainerCache(pods, Container{ID: "old", PodUID: "web", Name: "a"}, Container{ID: "new", PodUID: "web", Name: "a"})
+	images := func() string {
+		first, _ := c.ByID("old")
+		second, _ := c.ByID("new")
+		return first.Image() + " " + second.Image()
+	}
+	writer.Put(podWithImage(0, "old", "a:2", "docker.io/library/a:1"))
+	equal(t, images(), "a:1 a:2")
+	writer.Put(podWithImage(0, "new", "a:2", "docker.io/library/a:2"))
+	writer.Put(podWithImage(0, "new", "a:1", "docker.io/library/a:2"))
+	equal(t, images(), "a:1 a:2")
+}
+
+func TestStatusHasTheImageIfTheSpecHasChangedBeforeTheStart(t *testing.T) {
+	for _, test := range []struct {
+		generation                 int64
+		wanted, reported, expected string
+	}{
+		{2, "a:2", "docker.io/library/a:1", "docker.io/library/a:1"},
+		{2, "a:1", "docker.io/library/data:1", "docker.io/library/data:1"},
+		{2, "a", "docker.io/library/a:latest", "a"},
+		{2, "a:1@sha256:12", "docker.io/library/a:1", "a:1@sha256:12"},
+		{2, "a@sha256:12", "sha256:34", "a@sha256:12"},
+		{1, "a:1", "docker.io/library/a:stable", "a:1"},
+	} {
+		pods, _ := NewFakeCache(podWithImage(test.generation, "old", test.wanted, test.reported))
+		c, _ := NewFakeContainerCache(pods, Container{ID: "old", PodUID: "web", Name: "a"})
+		found, _ := c.ByID("old")
+		equal(t, found.Image(), test.expected)
+	}
+}
+
 func TestWorkloadFollowsTheNamesOfControllers(t *testing.T) {
 	for _, c := range [][3]string{
 		{"ReplicaSet", "web-5d", "Deployment web"}, {"ReplicaSet", "web-2", "ReplicaSet web-2"}, {"Node", "n", "Pod p"},

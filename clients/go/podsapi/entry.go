@@ -37,7 +37,11 @@ type entry struct {
 	deletedAt time.Time
 }
 
-type container struct{ id, name string }
+type container struct {
+	id, name string
+	// The image with which it has started, if the spec now has another one.
+	replacedImage string
+}
 
 // indexedFields returns the paths that this file and the store read.
 func indexedFields() []string {
@@ -85,7 +89,7 @@ func (e *entry) statuses() iter.Seq[*corev1.ContainerStatus] {
 // findContainers notes the containers in the status, and the newest of the former ones.
 func (e *entry) findContainers(former []container) {
 	add := func(id, name string) {
-		if c := (container{withoutScheme(id), name}); c.id != "" && !slices.Contains(e.containers, c) {
+		if c := (container{id: withoutScheme(id), name: name}); c.id != "" && !slices.Contains(e.containers, c) {
 			e.containers = append(e.containers, c)
 		}
 	}

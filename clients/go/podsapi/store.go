@@ -127,7 +127,8 @@ func uidsOf(entries []*entry) map[types.UID]bool {
 func (s *store) put(e *entry) {
 	next := change{pod: e.pod}
 	var former []container
-	if old := s.uids[e.pod.UID]; old != nil {
+	old := s.uids[e.pod.UID]
+	if old != nil {
 		if !old.deleted() {
 			if old.hash == e.hash {
 				return
@@ -138,6 +139,7 @@ func (s *store) put(e *entry) {
 		s.setIndexed(old, false)
 	}
 	e.findContainers(former)
+	e.findReplacedImages(old)
 	s.uids[e.pod.UID] = e
 	s.setIndexed(e, true)
 	s.finish(next)

@@ -113,6 +113,13 @@ impl Cache {
         self.state.read().store.by_uid(uid, Instant::now())
     }
 
+    /// Returns the pod of a container, and the container's image if the spec now has another one.
+    pub(crate) fn pod_of(&self, container: &crate::Container) -> Option<(Arc<Pod>, Option<Arc<str>>)> {
+        let state = self.state.read();
+        let entry = state.store.entry(&container.pod_uid, Instant::now())?;
+        Some((entry.pod.clone(), entry.replaced_image(&container.id)))
+    }
+
     /// Finds a pod by its name. Prefers a pod that is not deleted, and then one that does not terminate.
     pub fn by_name(&self, namespace: &str, name: &str) -> Option<Match> {
         self.state.read().store.by_name(namespace, name, Instant::now())

@@ -21,11 +21,7 @@ use self::resolver::Resolver;
 use self::store::{ContainerStore, NamespaceKind, StoredContainer};
 pub(crate) use self::writer::StoreWriter;
 use crate::entry::{CONDITIONS, without_scheme};
-use crate::{Cache, Client, Container, Error, Options, Pod, cache};
-
-/// The paths that [`ContainerMatch::image`] needs.
-const IMAGES: &str = "spec.containers.name,spec.containers.image,spec.initContainers.name,spec.initContainers.image,\
-    spec.ephemeralContainers.name,spec.ephemeralContainers.image";
+use crate::{Cache, Client, Container, Error, Options, Pod, cache, image};
 
 /// Finds containers and their pods by the keys that the kernel has. Clones share them. The methods that begin
 /// with `by` allocate nothing.
@@ -59,18 +55,19 @@ pub struct ContainerMatch {
     pub container: Option<Arc<Container>>,
     /// Whether the container's cgroup no longer exists.
     pub is_removed: bool,
+    /// The container's image, if the spec now has another one.
+    replaced_image: Option<Arc<str>>,
 }
 
 impl ContainerMatch {
-    /// The container's image, as the pod's spec names it. `None` for a sandbox, and until the container has
-    /// its name. The cache adds the six fields for it to a field mask that has room for them.
+    /// The container's image, as the pod's spec named it when the container started. `None` for a sandbox, and
+    /// until the container has its name. The cache adds the fields for it to a field mask that has room for them.
+    ///
+    /// If the spec had changed before the cache saw the container, this is the name in the status. That needs
+    /// `metadata.generation`, which pods have from Kubernetes 1.33 on.
     pub fn image(&self) -> Option<&str> {
-        let name = Some(&*self.container.as_ref()?.name);
-        let spec = self.pod.spec.as_ref()?;
-        let lasting = spec.containers.iter().chain(&spec.init_containers).map(|it| (&it.name, &it.image));
-        let ephemeral = spec.ephemeral_containers.iter().flat_map(|it| &it.ephemeral_container_common);
-        let mut images = lasting.chain(ephemeral.map(|it| (&it.name, &it.image)));
-        images.find(|(other, _)| other.as_deref() == name)?.1.as_deref()
+        let name = &self.container.as_ref()?.name;
+        self.replaced_image.as_deref().or_else(|| image::in_spec(&self.pod, name))
     }
 }
 
@@ -85,7 +82,8 @@ impl ContainerCache {
     #[must_use]
     pub fn start(options: Options) -> Self {
         let options = options.namespace("").labels("");
-        let (cache, writer) = Self::without_task(Cache::start_with(options.clone(), &[CONDITIONS, IMAGES]));
+        let optional_fields = [CONDITIONS, image::SPEC_FIELDS, image::STATUS_FIELDS];
+        let (cache, writer) = Self::without_task(Cache::start_with(options.clone(), &optional_fields));
         let resolver = Some(Arc::new(Resolver::start(Client::new(options.clone()), cache.changed.clone())));
         tokio::spawn(async move {
             tokio::select! {
@@ -186,8 +184,10 @@ impl ContainerCache {
     }
 
     fn with_pod(&self, stored: &StoredContainer, is_shared: bool) -> Option<ContainerMatch> {
+        let (pod, replaced_image) = self.pods.pod_of(&stored.container)?;
         Some(ContainerMatch {
-            pod: self.pods.by_uid(&stored.container.pod_uid)?.pod,
+            pod,
+            replaced_image: replaced_image.filter(|_| !is_shared),
             container: (!is_shared).then(|| stored.container.clone()),
             is_removed: stored.is_removed,
         })

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::k8s::io::api::core::v1::ContainerStatus;
-use crate::{Match, Pod};
+use crate::{Match, Pod, image};
 
 /// How long a deleted pod and a released address are still found.
 pub(crate) const RETENTION: Duration = Duration::from_secs(60);
@@ -26,6 +26,8 @@ pub(crate) struct Entry {
 pub(crate) struct Container {
     pub(crate) id: Arc<str>,
     pub(crate) name: Arc<str>,
+    /// The image with which it has started, if the spec now has another one.
+    pub(crate) replaced_image: Option<Arc<str>>,
 }
 
 /// Of pods with the same key, the highest is found.
@@ -37,19 +39,33 @@ pub(crate) enum Rank {
 }
 
 impl Entry {
-    /// Notes the containers in the status, and the newest of the former ones.
-    pub(crate) fn new(pod: Arc<Pod>, former: &[Container]) -> Self {
+    /// Notes the containers in the status, and the newest of the former ones. `old` is the pod's last state.
+    pub(crate) fn new(pod: Arc<Pod>, old: Option<&Entry>) -> Self {
         let mut containers = Vec::new();
         for status in statuses(&pod) {
             let last = status.last_state.as_ref().and_then(|state| state.terminated.as_ref());
             let ids = [status.container_id(), last.map_or("", |last| last.container_id())];
             for id in ids.map(without_scheme).into_iter().filter(|id| !id.is_empty()) {
-                containers.push(Container { id: id.into(), name: status.name().into() });
+                containers.push(Container {
+                    id: id.into(),
+                    name: status.name().into(),
+                    replaced_image: None,
+                });
             }
         }
-        let former = former.iter().filter(|container| !containers.contains(container));
+        let former = old.iter().flat_map(|old| &old.containers);
+        let former = former.filter(|former| containers.iter().all(|container| container.id != former.id));
         containers.extend(former.take(MAX_FORMER_CONTAINERS).cloned().collect::<Vec<_>>());
+        for container in &mut containers {
+            container.replaced_image = image::replaced(&pod, old, container);
+        }
         Self { pod, containers, deleted_at: OnceLock::new() }
+    }
+
+    /// The image of the container with this ID, if the spec now has another one.
+    pub(crate) fn replaced_image(&self, id: &str) -> Option<Arc<str>> {
+        let mut replaced = self.containers.iter().filter(|container| container.replaced_image.is_some());
+        replaced.find(|container| *container.id == *id)?.replaced_image.clone()
     }
 
     /// The addresses that identify the pod. On the host's network, it shares them with the node.
@@ -121,7 +137,7 @@ pub(crate) fn without_scheme(id: &str) -> &str {
     id.split_once("://").map_or(id, |(_, id)| id)
 }
 
-fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let lists = pod.status.iter().flat_map(|status| {
         [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses]
     });

@@ -48,6 +48,7 @@ mod containers;
 mod entry;
 mod error;
 pub mod fake;
+mod image;
 #[cfg(feature = "json")]
 mod json;
 mod kubelet;

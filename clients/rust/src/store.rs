@@ -48,7 +48,7 @@ impl Store {
             Some(old) => Change::Modified { old: old.pod.clone(), new: pod.clone() },
             None => Change::Added(pod.clone()),
         };
-        let entry = Arc::new(Entry::new(pod, old.map_or(&[], |old| &old.containers)));
+        let entry = Arc::new(Entry::new(pod, old.map(Arc::as_ref)));
         self.set_indexed(&entry, true);
         if let Some(old) = self.uids.insert(entry.pod.uid().to_owned(), entry) {
             self.set_indexed(&old, false);
@@ -114,7 +114,11 @@ impl Store {
     }
 
     pub(crate) fn by_uid(&self, uid: &str, now: Instant) -> Option<Match> {
-        Some(self.uids.get(uid).filter(|entry| !entry.is_expired(now))?.to_match())
+        Some(self.entry(uid, now)?.to_match())
+    }
+
+    pub(crate) fn entry(&self, uid: &str, now: Instant) -> Option<&Entry> {
+        self.uids.get(uid).map(Arc::as_ref).filter(|entry| !entry.is_expired(now))
     }
 
     pub(crate) fn by_name(&self, namespace: &str, name: &str, now: Instant) -> Option<Match> {

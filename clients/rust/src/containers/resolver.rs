@@ -240,7 +240,7 @@ fn convert(found: Match) -> ContainerMatch {
         found.container_name.as_deref().unwrap_or_default().clone_into(&mut container.name);
         Arc::new(container)
     });
-    ContainerMatch { pod: found.pod, container, is_removed: found.is_deleted }
+    ContainerMatch { pod: found.pod, container, is_removed: found.is_deleted, replaced_image: None }
 }
 
 fn lock(questions: &Mutex<Questions>) -> MutexGuard<'_, Questions> {

@@ -60,6 +60,45 @@ fn pod_has_its_containers_and_each_its_image() {
     assert_eq!(found.iter().map(ContainerMatch::image).collect::<Vec<_>>(), [None, Some("a:1"), Some("b:1")]);
 }
 
+/// A pod whose container `a` has these images in the spec and in the status.
+fn pod_with_image(generation: i64, id: &str, [wanted, reported]: [&str; 2]) -> Pod {
+    let mut pod = PodBuilder::new("shop", "web").uid("web").container("a", id).build();
+    pod.metadata.as_mut().unwrap().generation = Some(generation);
+    pod.spec.get_or_insert_default().containers =
+        vec![v1::Container { name: Some("a".into()), image: Some(wanted.into()), ..Default::default() }];
+    pod.status.as_mut().unwrap().container_statuses[0].image = Some(reported.into());
+    pod
+}
+
+#[test]
+fn container_keeps_its_image_when_the_spec_changes() {
+    let (pods, writer) = fake::cache([pod_with_image(0, "old", ["a:1", "docker.io/library/a:1"])]);
+    let (cache, _writer) =
+        fake::container_cache(pods, ["old", "new"].map(|id| container(id, "web", "a", [0; 3])));
+    let images = || ["old", "new"].map(|id| cache.by_id(id).unwrap().image().unwrap().to_owned());
+    writer.put(pod_with_image(0, "old", ["a:2", "docker.io/library/a:1"]));
+    assert_eq!(images(), ["a:1", "a:2"]);
+    writer.put(pod_with_image(0, "new", ["a:2", "docker.io/library/a:2"]));
+    writer.put(pod_with_image(0, "new", ["a:1", "docker.io/library/a:2"]));
+    assert_eq!(images(), ["a:1", "a:2"]);
+}
+
+#[test]
+fn status_has_the_image_if_the_spec_has_changed_before_the_start() {
+    for (generation, images, expected) in [
+        (2, ["a:2", "docker.io/library/a:1"], "docker.io/library/a:1"),
+        (2, ["a:1", "docker.io/library/data:1"], "docker.io/library/data:1"),
+        (2, ["a", "docker.io/library/a:latest"], "a"),
+        (2, ["a:1@sha256:12", "docker.io/library/a:1"], "a:1@sha256:12"),
+        (2, ["a@sha256:12", "sha256:34"], "a@sha256:12"),
+        (1, ["a:1", "docker.io/library/a:stable"], "a:1"),
+    ] {
+        let pods = fake::cache([pod_with_image(generation, "old", images)]).0;
+        let (cache, _writer) = fake::container_cache(pods, [container("old", "web", "a", [0; 3])]);
+        assert_eq!(cache.by_id("old").unwrap().image(), Some(expected));
+    }
+}
+
 /// The model reuses five inodes at once, and loses the events while it is disconnected.
 #[test]
 fn model_of_containers_has_no_wrong_answer() {
