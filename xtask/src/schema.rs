@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 
 use crate::setup::{self, Purpose};
-use crate::shell::{in_root, read_output, root, say};
+use crate::shell::{download_go_module, root, say};
 use file::SchemaFile;
 use upstream::UpstreamPackage;
 
@@ -61,7 +61,7 @@ fn changed_files(version: Option<&str>) -> Result<Vec<(PathBuf, String)>> {
     files[0].set_version(&version);
     let mut packages = Vec::new();
     for (module, package) in PACKAGES {
-        let directory = download(module, &version)?.join(package);
+        let directory = download_go_module(module, &version)?.join(package);
         packages.push(UpstreamPackage::parse(
             &read(&directory.join("generated.proto"))?,
             &read(&directory.join("types.go"))?,
@@ -96,16 +96,6 @@ fn update(files: &mut [SchemaFile], packages: &[UpstreamPackage]) -> Result<()> 
         }
     }
     Ok(())
-}
-
-/// Returns the directory of a module.
-fn download(module: &str, version: &str) -> Result<PathBuf> {
-    let name = format!("{module}@{version}");
-    // Go verifies and unpacks the module before it fails because the module needs a newer compiler.
-    let output = in_root("go").args(["mod", "download", &name]).env("GOTOOLCHAIN", "local").output()?;
-    let directory = Path::new(read_output(in_root("go").args(["env", "GOMODCACHE"]))?.trim()).join(&name);
-    ensure!(directory.is_dir(), "cannot download {name}: {}", String::from_utf8_lossy(&output.stderr).trim());
-    Ok(directory)
 }
 
 fn read(path: &Path) -> Result<String> {

@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use pods_api_testnode::programs::FAST_GO_COMPILER;
 
 use crate::tools;
@@ -39,6 +39,16 @@ pub(crate) fn go() -> Command {
     let mut go = in_root("go");
     go.envs([FAST_GO_COMPILER]);
     go
+}
+
+/// Downloads a Go module. Returns its directory, which is read-only.
+pub(crate) fn download_go_module(module: &str, version: &str) -> Result<PathBuf> {
+    let name = format!("{module}@{version}");
+    // Go verifies and unpacks the module before it fails because the module needs a newer compiler.
+    let output = in_root("go").args(["mod", "download", &name]).env("GOTOOLCHAIN", "local").output()?;
+    let directory = Path::new(read_output(in_root("go").args(["env", "GOMODCACHE"]))?.trim()).join(&name);
+    ensure!(directory.is_dir(), "cannot download {name}: {}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(directory)
 }
 
 /// A command in the root of the work tree. Its PATH includes the tools that `cargo xtask setup` installs.

@@ -12,7 +12,7 @@ use std::thread;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
-use pods_api_testnode::programs::{self, VERSION_VARIABLE};
+use pods_api_testnode::programs::{self, KUBELET_VARIABLE, OTHER_KUBELETS, VERSION_VARIABLE};
 
 pub(crate) use self::quick::PACKAGES as QUICK_PACKAGES;
 use self::tiers::Tier;
@@ -161,24 +161,28 @@ pub(crate) fn run_with_other_runtimes() -> Result<()> {
 /// Lets each Kubernetes judge the status of 500 generated pods, and runs 100,000 seeds of the model.
 pub(crate) fn run_generated_pods() -> Result<()> {
     setup::ensure(Purpose::Test)?;
+    setup::ensure(Purpose::Status)?;
     for version in OTHER_KUBERNETES {
         setup::install_kubernetes(version)?;
     }
+    // Each node is given by its variables.
+    let mut nodes = vec![vec![(VERSION_VARIABLE, programs::OLDEST_VERSION)], Vec::new()];
+    nodes.extend(OTHER_KUBERNETES.map(|version| vec![(VERSION_VARIABLE, version)]));
+    nodes.extend(OTHER_KUBELETS.map(|version| vec![(KUBELET_VARIABLE, version)]));
+    // The Pods API of 1.36 is off by default.
+    nodes.push(vec![(KUBELET_VARIABLE, OTHER_KUBELETS[0]), ("ORACLE_WITHOUT_PODS_API", "1")]);
+
     let mut failed = Vec::new();
-    for version in [programs::OLDEST_VERSION].into_iter().chain(OTHER_KUBERNETES).chain([programs::VERSION]) {
+    for variables in nodes {
         let mut tests = system_tests("many_generated_pods");
-        tests.arg("--run-ignored=only");
-        if version != programs::VERSION {
-            tests.env(VERSION_VARIABLE, version);
-        }
-        if !status(&mut tests)?.success() {
-            failed.push(version);
+        if !status(tests.arg("--run-ignored=only").envs(variables.iter().copied()))?.success() {
+            failed.push(format!("the variables {variables:?}"));
         }
     }
     let mut model = nextest();
     model.args(["--lib", "status_advances"]).env("MODEL_SEEDS", "0..100000");
     if !status(&mut model)?.success() {
-        failed.push("the model");
+        failed.push("the model".to_owned());
     }
     ensure!(failed.is_empty(), "a status is wrong with {}", failed.join(" and "));
     Ok(())

@@ -1,11 +1,10 @@
 //! Builds CRI-O from its Go module, into the user's cache. Debian has no package of it.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use pods_api_testnode::crio::{VERSION, directory};
-use serde_json::Value;
 
 use crate::cache;
-use crate::shell::{go, in_root, read_output, run};
+use crate::shell::{download_go_module, go, in_root, run};
 
 /// With these, the only C library that it needs is libseccomp.
 const TAGS: &str = "-tags=containers_image_openpgp,exclude_graphdriver_btrfs,seccomp";
@@ -13,10 +12,7 @@ const TAGS: &str = "-tags=containers_image_openpgp,exclude_graphdriver_btrfs,sec
 /// Builds `crio`, and `pinns`, with which it creates namespaces.
 pub(super) fn build() -> Result<()> {
     cache::keep(&directory(), |_, programs| {
-        let module = format!("github.com/cri-o/cri-o@v{VERSION}");
-        let download = read_output(go().args(["mod", "download", "-json", &module]))?;
-        let download: Value = serde_json::from_str(&download).context("decoding the output of go")?;
-        let source = download["Dir"].as_str().context("go printed no directory")?;
+        let source = &download_go_module("github.com/cri-o/cri-o", &format!("v{VERSION}"))?;
         let mut cc = in_root("cc");
         cc.args(["pinns/src/pinns.c", "pinns/src/sysctl.c", "-o"]).arg(programs.join("pinns"));
         run(cc.current_dir(source))?;

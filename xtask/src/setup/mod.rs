@@ -9,6 +9,7 @@ mod client_builds;
 mod clients;
 mod conda;
 mod crio;
+mod current;
 mod prerequisites;
 mod wheels;
 
@@ -43,6 +44,8 @@ pub(crate) enum Purpose {
     Test,
     /// What `test --runtimes all` needs in addition.
     Crio,
+    /// What the step `status` of `release` needs in addition.
+    Status,
     /// `test --quick`.
     QuickTest,
     /// `check --lints`, which does not run cargo-deny.

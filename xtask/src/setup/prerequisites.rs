@@ -8,7 +8,7 @@ use pods_api_testnode::{Clients, programs};
 
 use crate::containerd;
 use crate::package::{ARM64_TARGET, materials};
-use crate::setup::{Purpose, bpf_linker, client_builds, clients, conda, crio};
+use crate::setup::{Purpose, bpf_linker, client_builds, clients, conda, crio, current};
 use crate::shell::{cargo, has_program, in_root, read_output, say, succeeds};
 use crate::tools::{self, Tool};
 
@@ -385,6 +385,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         purposes: &[
             Purpose::Test,
             Purpose::Crio,
+            Purpose::Status,
             Purpose::Cluster,
             Purpose::Node,
             Purpose::Lints,
@@ -408,6 +409,20 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         is_present: || pods_api_testnode::crio::directory().is_dir(),
         seconds: 180,
         installation: Installation::Other(crio::build),
+    },
+    Prerequisite {
+        description: "a current containerd, for the nodes with other kubelets",
+        purposes: &[Purpose::Status],
+        is_present: || current::containerd_directory().is_dir(),
+        seconds: 120,
+        installation: Installation::Other(current::build_containerd),
+    },
+    Prerequisite {
+        description: "the kubelets of the other supported versions of Kubernetes",
+        purposes: &[Purpose::Status],
+        is_present: current::are_kubelets_built,
+        seconds: 360,
+        installation: Installation::Other(current::build_kubelets),
     },
     Prerequisite {
         description: "real agents and kube-proxy, for the tests of moved agents",

@@ -157,9 +157,8 @@ impl TestNode {
         if options.runtime == Runtime::Crio {
             node.link_all(&crio::directory())?;
             crio::configure(&node)?;
-        } else if options.version == Version::Newest || std::env::var_os(programs::VERSION_VARIABLE).is_some()
-        {
-            node.link_all(&programs::containerd_directory(programs::CONTAINERD_SUITE))?;
+        } else if let Some(containerd) = programs::containerd_of(options.version) {
+            node.link_all(&containerd)?;
         }
         node.launch(Component::Etcd)?;
         node.launch(options.runtime.component())?;

@@ -20,6 +20,14 @@ pub const VERSION: &str = env!("KUBERNETES_VERSION");
 pub const OLDEST_VERSION: &str = "1.29.4";
 /// The variable that names a version for [`Version::Oldest`] to stand for. That node then has containerd 2.x.
 pub const VERSION_VARIABLE: &str = "PODS_API_TEST_KUBERNETES";
+/// The other two of the three newest versions of Kubernetes. Their kubelets run with the control plane of
+/// [`VERSION`].
+pub const OTHER_KUBELETS: [&str; 2] = ["1.36.8", "1.38.0-rc.0"];
+/// The variable that names one of [`OTHER_KUBELETS`] for [`Version::Newest`]. That node then has
+/// [`CURRENT_CONTAINERD`].
+pub const KUBELET_VARIABLE: &str = "PODS_API_TEST_KUBELET";
+/// A version of containerd that is still supported. Debian has no package of it.
+pub const CURRENT_CONTAINERD: &str = "2.4.2";
 /// The version of etcd for [`OLDEST_VERSION`].
 pub const OLDEST_ETCD_VERSION: &str = "3.4.16";
 /// The Debian release that has containerd 2.x.
@@ -75,6 +83,11 @@ pub fn directory_of(version: &str) -> PathBuf {
     cache_directory().join("kubernetes").join(version)
 }
 
+/// The directory with one of [`OTHER_KUBELETS`].
+pub fn kubelet_directory(version: &str) -> PathBuf {
+    cache_directory().join("kubelets").join(version)
+}
+
 /// The directory with the programs of [`OLDEST_VERSION`].
 pub fn oldest_directory() -> PathBuf {
     directory_of(OLDEST_VERSION)
@@ -90,9 +103,20 @@ pub fn is_oldest_installed() -> bool {
     KUBERNETES.iter().all(|program| oldest_directory().join(program).is_file()) && oldest_etcd().is_file()
 }
 
-/// The directory with the programs of a Debian release's containerd.
-pub fn containerd_directory(suite: &str) -> PathBuf {
-    cache_directory().join("containerd").join(suite)
+/// The directory with the programs of a Debian release's containerd, or of [`CURRENT_CONTAINERD`].
+pub fn containerd_directory(name: &str) -> PathBuf {
+    cache_directory().join("containerd").join(name)
+}
+
+/// The directory with the containerd of a node. `None` if it has that of the machine.
+pub(crate) fn containerd_of(version: Version) -> Option<PathBuf> {
+    match version {
+        Version::Newest if std::env::var_os(KUBELET_VARIABLE).is_some() => {
+            Some(containerd_directory(CURRENT_CONTAINERD))
+        }
+        Version::Oldest if std::env::var_os(VERSION_VARIABLE).is_none() => None,
+        _ => Some(containerd_directory(CONTAINERD_SUITE)),
+    }
 }
 
 /// Whether containerd 2.x is downloaded.
@@ -123,8 +147,12 @@ pub(crate) fn install(bin: &Path, options: Options) -> Result<(), NodeError> {
     };
     symlink(etcd, bin.join(ETCD)).map_err(NodeError::at("creating", &bin.join(ETCD)))?;
     for name in KUBERNETES.into_iter().filter(|name| *name != "kubectl") {
+        let directory = match std::env::var(KUBELET_VARIABLE) {
+            Ok(other) if name == "kubelet" && options.version == Version::Newest => kubelet_directory(&other),
+            _ => kubernetes.clone(),
+        };
         let link = bin.join(name);
-        symlink(kubernetes.join(name), &link).map_err(NodeError::at("creating", &link))?;
+        symlink(directory.join(name), &link).map_err(NodeError::at("creating", &link))?;
     }
     let configuration = bin.join("crictl.yaml");
     // By default, crictl waits 2 s for each call, which is too short on a busy machine. The kubelet waits 120
@@ -197,13 +225,18 @@ pub fn build(mut report: impl FnMut(&str)) -> Result<(), NodeError> {
     remove(&work)
 }
 
-fn compile(work: &Path, report: &mut impl FnMut(&str)) -> Result<(), NodeError> {
-    let packages: Vec<_> = KUBERNETES.iter().map(|name| format!("k8s.io/kubernetes/cmd/{name}")).collect();
-    let mut numbers = VERSION.split('.');
+/// The flags for Go's linker with which the programs of Kubernetes know their version.
+pub fn version_flags(version: &str) -> String {
+    let mut numbers = version.split('.');
     let major = numbers.next().unwrap_or_default();
     let minor = numbers.next().unwrap_or_default();
     let variable = "-X k8s.io/component-base/version.git";
-    let flags = format!("-s -w {variable}Version=v{VERSION} {variable}Major={major} {variable}Minor={minor}");
+    format!("-s -w {variable}Version=v{version} {variable}Major={major} {variable}Minor={minor}")
+}
+
+fn compile(work: &Path, report: &mut impl FnMut(&str)) -> Result<(), NodeError> {
+    let packages: Vec<_> = KUBERNETES.iter().map(|name| format!("k8s.io/kubernetes/cmd/{name}")).collect();
+    let flags = version_flags(VERSION);
     let programs = work.join("programs");
     fs::create_dir_all(&programs).map_err(NodeError::at("creating", &programs))?;
     let mut compiled = 0;

@@ -89,7 +89,7 @@ fn pods_look_the_same_as_in_kubectl_on_the_oldest_kubernetes() {
 
 fn compare_lives(version: Version, seeds: Range<u64>) {
     let Some(mut served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
-    let oracle = Oracle::start(&served, version);
+    let oracle = Oracle::start(&served, version == Version::Newest);
 
     served.write_manifest("slow.yaml", SLOW);
     served.apply(CONTROLLERS);

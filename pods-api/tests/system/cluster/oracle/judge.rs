@@ -5,7 +5,6 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use pods_api_proto::v1alpha1::EventType;
-use pods_api_testnode::Version;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
@@ -32,7 +31,8 @@ pub(in crate::cluster) struct Judge {
 type Watches<'a> = [(&'static str, &'a EventLog)];
 
 impl Judge {
-    pub(in crate::cluster) fn start(served: &ServedNode, version: Version) -> Self {
+    /// `kubelet_pods_api` says whether the kubelet serves its Pods API.
+    pub(in crate::cluster) fn start(served: &ServedNode, kubelet_pods_api: bool) -> Self {
         let mut judge = Self {
             api_server: Vec::new(),
             kubelet: Vec::new(),
@@ -40,7 +40,7 @@ impl Judge {
             problems: BTreeSet::new(),
         };
         judge.watch_api_server(served);
-        if version == Version::Newest {
+        if kubelet_pods_api {
             judge.watch_kubelet(served);
         }
         judge

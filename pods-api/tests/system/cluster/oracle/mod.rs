@@ -32,11 +32,15 @@ const NODE_PODS: u8 = 100;
 fn many_generated_pods_have_the_kubelets_status() {
     let version =
         if std::env::var_os(VERSION_VARIABLE).is_some() { Version::Oldest } else { Version::Newest };
+    let kubelet_pods_api =
+        version == Version::Newest && std::env::var_os("ORACLE_WITHOUT_PODS_API").is_none();
+    let options = Options { version, kubelet_pods_api, ..Options::default() };
     let seeds = pods_api_testnode::seeds("ORACLE_SEEDS", 0..500);
     let end = seeds.end;
     for first in seeds.step_by(NODE_PODS.into()) {
-        let Some(mut served) = ServedNode::start(Options { version, ..Options::default() }) else { return };
-        Oracle::start(&served, version).run(&mut served, first..end.min(first + u64::from(NODE_PODS)));
+        let Some(mut served) = ServedNode::start(options) else { return };
+        Oracle::start(&served, kubelet_pods_api)
+            .run(&mut served, first..end.min(first + u64::from(NODE_PODS)));
     }
 }
 
@@ -47,8 +51,8 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
-    pub(super) fn start(served: &ServedNode, version: Version) -> Self {
-        Self { judge: Judge::start(served, version), server: SecondServer::start(&served.node) }
+    pub(super) fn start(served: &ServedNode, kubelet_pods_api: bool) -> Self {
+        Self { judge: Judge::start(served, kubelet_pods_api), server: SecondServer::start(&served.node) }
     }
 
     /// Runs the pods of these seeds. After each batch, checks all pods that the node has had.

@@ -3,7 +3,7 @@
 mod player;
 mod scenarios;
 
-use pods_api_testnode::{Options, Runtime, Version};
+use pods_api_testnode::{Options, Runtime};
 
 use super::oracle::Judge;
 use super::served::{ServedNode, TIMEOUT};
@@ -18,7 +18,7 @@ fn runtime() -> Runtime {
 fn scenarios_have_the_kubelets_status() {
     let options = Options { runtime: runtime(), local_storage_limits: true, ..Options::default() };
     let Some(mut served) = ServedNode::start(options) else { return };
-    let mut judge = Judge::start(&served, Version::Newest);
+    let mut judge = Judge::start(&served, true);
     player::play(&served, judge.kubelet().unwrap(), &scenarios::all());
     wait_until_lists_agree(&served);
 
