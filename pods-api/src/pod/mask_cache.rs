@@ -4,7 +4,7 @@
 //! make the same answer twice. An answer is kept only if the [`CacheBudget`] has room for it.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -21,7 +21,10 @@ const MAX_MASKS: usize = 8;
 /// cloned to be changed.
 pub(crate) struct MaskCache<T> {
     /// The oldest first. Readers add answers, and the control thread evicts them.
-    answers: ArcSwapOption<Vec<(Mask, T)>>,
+    ///
+    /// The first answer creates the cell. Dropping a cell visits all threads, and the store drops unused caches
+    /// with each change.
+    answers: OnceLock<ArcSwapOption<Vec<(Mask, T)>>>,
     pub(super) idle: IdleCountdown,
 }
 
@@ -66,14 +69,15 @@ impl<T: CachedAnswer> MaskCache<T> {
 impl<T: Clone> MaskCache<T> {
     pub(super) fn get(&self, mask: &Mask) -> Option<T> {
         self.idle.record_use();
-        let cached = self.answers.load();
+        let cached = self.answers.get()?.load();
         let (_, answer) = cached.as_deref()?.iter().find(|(known, _)| known == mask)?;
         Some(answer.clone())
     }
 
     /// Keeps an answer whose bytes count in the budget already.
     pub(super) fn insert(&self, mask: &Mask, answer: T) {
-        let cached = self.answers.load();
+        let cell = self.answers.get_or_init(ArcSwapOption::empty);
+        let cached = cell.load();
         let others = cached.as_deref().into_iter().flatten().filter(|(known, _)| known != mask);
         let mut answers: Vec<_> = others.cloned().chain([(mask.clone(), answer)]).collect();
         // Evict the oldest answer if more than `MAX_MASKS` have a mask. The answer with whole pods does not
@@ -84,7 +88,7 @@ impl<T: Clone> MaskCache<T> {
         }
         // This may drop an answer that another reader has stored meanwhile. It is made again when it is
         // needed.
-        self.answers.store(Some(Arc::new(answers)));
+        cell.store(Some(Arc::new(answers)));
     }
 
     /// Evicts the answers if the cache has become idle, or the budget is exceeded. Returns whether it did.
@@ -93,13 +97,13 @@ impl<T: Clone> MaskCache<T> {
         if !has_become_idle && !CacheBudget::of_process().is_exceeded() {
             return false;
         }
-        self.answers.swap(None).is_some()
+        self.answers.get().is_some_and(|cell| cell.swap(None).is_some())
     }
 }
 
 impl<T> Default for MaskCache<T> {
     fn default() -> Self {
-        Self { answers: ArcSwapOption::empty(), idle: IdleCountdown::default() }
+        Self { answers: OnceLock::new(), idle: IdleCountdown::default() }
     }
 }
 
@@ -167,6 +171,6 @@ mod tests {
         assert_eq!(made.get(), MAX_MASKS + 1);
         get(&paths[0]);
         assert_eq!(made.get(), MAX_MASKS + 2);
-        assert!(cache.clone().answers.load().is_none());
+        assert!(cache.clone().answers.get().is_none());
     }
 }

@@ -254,8 +254,10 @@ impl<S: EventSink> StoreWriter<S> {
         if completes_first_set {
             self.delivered.push(SourceId::Manifest);
         }
-        let affected = self.sources.change(SourceId::Manifest, pods, gone, now.instant);
-        self.update_table(affected, now);
+        if !pods.is_empty() || !gone.is_empty() {
+            let affected = self.sources.change(SourceId::Manifest, pods, gone, now.instant);
+            self.update_table(affected, now);
+        }
         // These pods may have confirmed the runtime, which affects other static pods.
         if self.static_pods.has_changes() {
             self.apply_static_pods(now);
