@@ -114,7 +114,7 @@ impl Connection {
         while writer.len() < budget
             && let Some(id) = self.send.next_stream(&self.streams)
         {
-            self.write_stream(id, &mut writer, now);
+            self.write_stream(id, &mut writer, budget, now);
         }
         self.count_down_owed_ping(writer.len() > 0);
 
@@ -127,10 +127,10 @@ impl Connection {
 
     /// Gives a stream one turn to send. Tells the owner if the stream's queue has become short, and closes
     /// the stream if its response is complete.
-    fn write_stream(&mut self, id: StreamId, writer: &mut FrameWriter<'_>, now: Instant) {
+    fn write_stream(&mut self, id: StreamId, writer: &mut FrameWriter<'_>, budget: usize, now: Instant) {
         let Some(stream) = self.streams.get_mut(id) else { return };
         let queued_before = stream.queued;
-        self.send.take_turn(id, stream, writer, &mut self.meters);
+        self.send.take_turn(id, stream, writer, &mut self.meters, budget);
         self.queued -= queued_before - stream.queued;
 
         let low_water = self.config.send_low_water;

@@ -174,14 +174,20 @@ impl Sender {
     /// Writes one DATA frame of a stream and the field blocks around it. If the queue has more, adds the
     /// stream to the list where it waits for its next turn. If the queue is empty and the stream is ending,
     /// END_STREAM was sent.
+    ///
+    /// While no other stream can send, the turn continues until the writer has `budget` bytes.
     pub(super) fn take_turn(
         &mut self,
         id: StreamId,
         stream: &mut Stream,
         writer: &mut FrameWriter<'_>,
         meters: &mut FrameMeters,
+        budget: usize,
     ) {
         stream.send_state = self.write(id.number, stream, writer, meters);
+        while stream.send_state == SendState::Ready && self.ready.is_empty() && writer.len() < budget {
+            stream.send_state = self.write(id.number, stream, writer, meters);
+        }
         match stream.send_state {
             SendState::Idle | SendState::Blocked => {}
             SendState::Ready => self.ready.push_back(id),
