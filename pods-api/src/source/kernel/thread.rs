@@ -271,7 +271,8 @@ impl KernelLoop {
             if matches!(event, KernelEvent::CgroupCreated { .. }) {
                 created_cgroups += 1;
             }
-            if self.handle_ebpf_event(event, now, pods) {
+            let counts_for_report = self.handle_ebpf_event(event, now, pods);
+            if counts_for_report {
                 count += 1;
             }
         });
@@ -281,8 +282,8 @@ impl KernelLoop {
         EventBatch { count, is_drained }
     }
 
-    /// Passes an event of the eBPF programs to the tracker of cgroups. Returns whether the event counts in
-    /// the statistics.
+    /// Passes an event of the eBPF programs to the tracker of cgroups. Returns whether the event counts for
+    /// the report.
     ///
     /// The programs see only cgroup2. If the pods are in cgroup v1, this drops all events but losses and the
     /// exits of first processes, and they usually do not count.

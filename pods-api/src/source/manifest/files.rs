@@ -243,7 +243,8 @@ impl Files {
     /// records the failure instead.
     fn load(&mut self, name: &OsStr, path: &Path, bytes: &[u8], now: Instant) {
         let origin = Origin { node_name: &self.config.node_name, path };
-        // The time depends on the UID, which only the decoder knows.
+        // The annotation `config.seen` has the time at which a pod with this UID was first seen. Only the
+        // decoder knows the UID.
         let mut first_seen = Arc::from("");
         let result = decode(bytes, origin, |uid| {
             first_seen = self.seen.get(uid).cloned().unwrap_or_else(now_text);

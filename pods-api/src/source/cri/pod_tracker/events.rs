@@ -19,12 +19,14 @@ impl PodTracker {
         now: Instant,
     ) -> Option<ChangedPod> {
         match event {
-            RuntimeEvent::Created(id) => self.expect(id, ExpectedChange::Created, CREATION_LAG, now),
-            RuntimeEvent::Started(id) => self.read_until(id, ExpectedChange::Started, now),
-            RuntimeEvent::Stopped(id) if self.has_shown_exit(&id) => {
-                self.expect(id, ExpectedChange::Ended, CONFIRMATION_LAG, now);
+            RuntimeEvent::Created(id) => {
+                self.read_later_until(id, ExpectedChange::Created, CREATION_LAG, now)
             }
-            RuntimeEvent::Stopped(id) => self.read_until(id, ExpectedChange::Ended, now),
+            RuntimeEvent::Started(id) => self.read_now_until(id, ExpectedChange::Started, now),
+            RuntimeEvent::Stopped(id) if self.has_shown_exit(&id) => {
+                self.read_later_until(id, ExpectedChange::Ended, CONFIRMATION_LAG, now);
+            }
+            RuntimeEvent::Stopped(id) => self.read_now_until(id, ExpectedChange::Ended, now),
             RuntimeEvent::Updated(id) => {
                 if let Some(uid) = self.owners.get(&id).cloned() {
                     self.request_read(&uid, ChangedPart::Id(id));
@@ -77,10 +79,10 @@ impl PodTracker {
 
         let Some(uid) = self.owners.get(&id).cloned() else {
             // The pod is unknown, so only a read can show the exit.
-            self.read_until(id, ExpectedChange::Ended, now);
+            self.read_now_until(id, ExpectedChange::Ended, now);
             return None;
         };
-        self.expect(id, ExpectedChange::Ended, EXIT_LAG, now);
+        self.read_later_until(id, ExpectedChange::Ended, EXIT_LAG, now);
         self.show_facts(&uid)
     }
 
@@ -146,9 +148,9 @@ impl PodTracker {
             // There is no connection, so nothing can be read. An empty cgroup then counts as an exit.
             None => return self.show_ends(&uid),
             // The read can wait: containerd sends an event when its status is about to show the end.
-            Some(EventSource::Containerd) => self.expect(id, ExpectedChange::Ended, EXIT_LAG, now),
+            Some(EventSource::Containerd) => self.read_later_until(id, ExpectedChange::Ended, EXIT_LAG, now),
             // With the event stream of CRI, or with a connection that has no stream, read the pod at once.
-            Some(EventSource::Cri | EventSource::None) => self.read_until(id, ExpectedChange::Ended, now),
+            Some(EventSource::Cri | EventSource::None) => self.read_now_until(id, ExpectedChange::Ended, now),
         }
         self.show_facts(&uid)
     }
@@ -159,13 +161,13 @@ impl PodTracker {
     }
 
     /// Reads the pod of a container or sandbox now, and from then on until it shows the change.
-    fn read_until(&mut self, id: ContainerId, change: ExpectedChange, now: Instant) {
+    fn read_now_until(&mut self, id: ContainerId, change: ExpectedChange, now: Instant) {
         self.read_pod_of(&id, LookupScope::All);
-        self.expect(id, change, MIN_READ_INTERVAL, now);
+        self.read_later_until(id, change, MIN_READ_INTERVAL, now);
     }
 
     /// Reads the pod of a container or sandbox after `delay`, and from then on until it shows the change.
-    fn expect(&mut self, id: ContainerId, change: ExpectedChange, delay: Duration, now: Instant) {
+    fn read_later_until(&mut self, id: ContainerId, change: ExpectedChange, delay: Duration, now: Instant) {
         let is_kept = self.expected.insert(id, change, delay, now);
         if !is_kept {
             // Too many changes are expected. A full list finds this one.
