@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use pods_api_testnode::TestNode;
 
 use super::KUBELET_SOCKET;
@@ -18,6 +19,7 @@ use crate::setup::ExperimentSetup;
 
 /// The condition with which the exits of the others are compared.
 pub(super) const AT_REST: &str = "at rest";
+const SYSTEM_SLICE: &str = "system.slice";
 
 /// The client, and what it has measured.
 pub(super) struct Latencies {
@@ -83,13 +85,41 @@ fn percentiles(micros: Vec<u64>) -> Vec<(&'static str, f64)> {
     all.iter().filter(|it| it.2 <= summary.count).map(|it| (it.0, it.1 as f64 / 1e3)).collect()
 }
 
+fn is_cgroup_v1() -> bool {
+    Path::new("/sys/fs/cgroup/cpu/cpu.shares").exists()
+}
+
+/// The directory of a cgroup in the hierarchy that has the CPU controller.
+fn cpu_cgroup(path: &Path) -> anyhow::Result<PathBuf> {
+    let mount = if is_cgroup_v1() { "/sys/fs/cgroup/cpu" } else { "/sys/fs/cgroup" };
+    Ok(Path::new(mount).join(path.strip_prefix("/")?))
+}
+
+/// Runs `work` while a process is in the cgroup of the kubelet, as that of a systemd service is.
+pub(super) fn as_service(
+    node: &TestNode,
+    pid: u32,
+    work: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let own = cpu_cgroup(&pod_cgroup(pid)?)?;
+    let system = cpu_cgroup(&node.cgroup_root().join(SYSTEM_SLICE))?;
+    fs::write(system.join("cgroup.procs"), pid.to_string())?;
+    work()?;
+    Ok(fs::write(own.join("cgroup.procs"), pid.to_string())?)
+}
+
+/// The path of the cgroup of a process in a container.
+pub(crate) fn pod_cgroup(pid: u32) -> anyhow::Result<PathBuf> {
+    let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    let mut paths = cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2));
+    Ok(paths.find(|path| path.contains("/kubepods")).context("the process is in no pod")?.into())
+}
+
 /// Creates the two cgroups, and moves the processes there. Returns the directory of that for the client.
 fn place_processes(node: &TestNode) -> anyhow::Result<PathBuf> {
-    let is_v1 = Path::new("/sys/fs/cgroup/cpu/cpu.shares").exists();
-    let (mount, file, high) =
-        if is_v1 { ("cpu", "cpu.shares", "102400") } else { ("", "cpu.weight", "10000") };
-    let root = Path::new("/sys/fs/cgroup").join(mount).join(node.cgroup_root().strip_prefix("/")?);
-    let [system, client] = ["system.slice", "client"].map(|name| root.join(name));
+    let (file, high) = if is_cgroup_v1() { ("cpu.shares", "102400") } else { ("cpu.weight", "10000") };
+    let root = cpu_cgroup(&node.cgroup_root())?;
+    let [system, client] = [SYSTEM_SLICE, "client"].map(|name| root.join(name));
     fs::create_dir(&system)?;
     fs::create_dir(&client)?;
     fs::write(client.join(file), high)?;

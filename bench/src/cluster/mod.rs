@@ -30,6 +30,7 @@ use crate::setup::{ExperimentSetup, STEP};
 pub(crate) use dense::{DenseOptions, dense};
 use go_client::GoClient;
 pub(crate) use informers::{InformerOptions, informers};
+pub(crate) use latencies::pod_cgroup;
 pub(crate) use saturated::{compare_latencies, saturate};
 use single_calls::{SingleCallOptions, SingleCalls};
 

@@ -1,5 +1,5 @@
-//! The [`Latencies`] of pods-api in its pod and of the kubelet, at rest and while other pods use all CPUs.
-//! The conditions take turns.
+//! The [`Latencies`] of pods-api and of the kubelet, at rest and while other pods use all CPUs. pods-api runs
+//! in its pod, or beside the kubelet as a service does. The conditions take turns.
 
 use std::fs;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use pods_api_testnode::{TEST_IMAGE, TestNode};
 use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
-use super::latencies::{AT_REST, Latencies};
+use super::latencies::{AT_REST, Latencies, as_service};
 use super::{OUR_SOCKET, pods};
 use crate::generate::PodPlan;
 use crate::report::Figures;
@@ -33,7 +33,12 @@ pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Resu
     Ok(())
 }
 
-pub(crate) fn compare_latencies(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Result<Figures> {
+/// `server` is the process of pods-api.
+pub(crate) fn compare_latencies(
+    node: &TestNode,
+    server: u32,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<Figures> {
     let (rounds, samples) = if setup.is_quick { (1, 150) } else { (3, 300) };
     let mut latencies = Latencies::start(node, OUR_SOCKET, samples, setup)?;
     for round in 1..=rounds {
@@ -49,6 +54,9 @@ pub(crate) fn compare_latencies(node: &TestNode, setup: &ExperimentSetup) -> any
             setup.wait(Duration::from_secs(10))?;
             latencies.measure(condition)?;
         }
+        // The node is still saturated.
+        setup.step(&format!("round {round} of {rounds}: as a service"))?;
+        as_service(node, server, || latencies.measure("as a service"))?;
     }
     Ok(latencies.finish())
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Image, TEST_IMAGE, TestNode, shared_libraries};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::cluster::{compare_latencies, saturate};
+use crate::cluster::{compare_latencies, pod_cgroup, saturate};
 use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
 use crate::measure::{Latency, Memory};
 use crate::report::{Experiment, Figures, PODS_API, Unit};
@@ -58,7 +58,7 @@ pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     saturated.add(row, "pods-api over API server", Unit::Factor, cached / direct);
     let title = "The chart with its default requests and probes, and one moved agent".to_owned();
     Ok(Experiment {
-        tables: vec![at_rest, saturated, compare_latencies(&node, setup)?],
+        tables: vec![at_rest, saturated, compare_latencies(&node, processes[0], setup)?],
         ..Experiment::new("chart", title)
     })
 }
@@ -128,10 +128,8 @@ fn process(node: &TestNode, command: &str) -> anyhow::Result<u32> {
 
 /// Includes the processes that have ended, such as those of probes.
 fn container_cpu_time(pid: u32) -> anyhow::Result<Duration> {
-    let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
-    let path =
-        cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).find(|path| path.contains("/kubepods"));
-    let path = path.context("the process is in no pod")?;
+    let path = pod_cgroup(pid)?;
+    let path = path.display();
     if let Ok(nanos) = fs::read_to_string(format!("/sys/fs/cgroup/cpuacct{path}/cpuacct.usage")) {
         return Ok(Duration::from_nanos(nanos.trim().parse()?));
     }

@@ -33,6 +33,9 @@ pub(crate) struct Conditions {
     pub(crate) built: Option<SystemTime>,
     /// The commit of the measured program.
     pub(crate) commit: Option<String>,
+    /// The version of the bench. `cargo xtask bench` builds the measured program from the same sources.
+    #[serde(default)]
+    pub(crate) version: Option<String>,
     /// Whether the bench was built with optimisation.
     pub(crate) is_optimised: bool,
     /// The load average of the last minute before the start.
@@ -121,6 +124,7 @@ impl ConditionsClock {
             started: self.started.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
             built: self.built,
             commit: self.commit.clone(),
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             is_optimised: !cfg!(debug_assertions),
             load: self.load,
             steal: (stolen_seconds()? - self.stolen) / seconds,

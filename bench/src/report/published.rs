@@ -126,14 +126,19 @@ fn upper_bound(unit: Unit, cost: &Spread, format: impl Fn(f64) -> String) -> Opt
     Some(if cost.max > 0.0 { format!("at most {}", format(cost.max)) } else { "too small to measure".into() })
 }
 
-/// Names the commit and the machine. Fails unless the bench was a release build.
+/// Names the version, the commit and the machine. Fails unless the bench was a release build.
 fn describe(run: &Run) -> anyhow::Result<String> {
     let conditions = || run.experiments.iter().map(|experiment| &experiment.conditions);
     let commit = conditions().find_map(|conditions| conditions.commit.as_ref());
     let commit = commit.filter(|_| conditions().all(|conditions| conditions.is_optimised));
     let commit = commit
         .context("the results are not of a release build of a known commit: use `cargo xtask bench`")?;
-    Ok(format!("a release build of commit {commit}, on {}, with {}", run.machine, run.machine.settings))
+    let version =
+        conditions().find_map(|conditions| conditions.version.as_deref()).unwrap_or("an unknown version");
+    Ok(format!(
+        "a release build of {version} (commit {commit}), on {}, with {}",
+        run.machine, run.machine.settings
+    ))
 }
 
 fn experiment<'a>(run: &'a Run, name: &str) -> anyhow::Result<&'a Experiment> {
@@ -205,10 +210,11 @@ mod tests {
             let mut run = example();
             for Experiment { conditions, .. } in &mut run.experiments {
                 (conditions.commit, conditions.is_optimised) = (commit.map(str::to_owned), is_optimised);
+                conditions.version = Some("1.2.3".to_owned());
             }
             fill("{run}", &run)
         };
-        assert!(described(Some("abc"), true).unwrap().contains("commit abc"));
+        assert!(described(Some("abc"), true).unwrap().contains("1.2.3 (commit abc)"));
         assert!(described(Some("abc"), false).is_err() && described(None, true).is_err());
     }
 

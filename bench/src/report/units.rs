@@ -36,8 +36,13 @@ impl Unit {
     pub(crate) fn format_rounded(self, spread: &Spread) -> String {
         let width = spread.max - spread.min;
         let second_place = 10_f64.powf(spread.median.abs().log10().floor() - 1.0);
-        let is_exact = self == Self::Count || (width > 0.0 && width < second_place);
-        with_range(spread, |value| if is_exact { self.format(value) } else { self.format_two_digits(value) })
+        let is_narrow = width > 0.0 && width < second_place;
+        with_range(spread, |value| match self {
+            // Such as a number of pods, which is no measurement.
+            Self::Count if width == 0.0 => self.format(value),
+            _ if is_narrow => self.format(format!("{value:.2e}").parse().unwrap_or(value)),
+            _ => self.format_two_digits(value),
+        })
     }
 
     pub(crate) fn format_two_digits(self, value: f64) -> String {
@@ -111,6 +116,8 @@ mod tests {
             (Unit::Percent, &[0.056, 0.061, 0.107], "0.061% (0.056% to 0.11%)"),
             (Unit::Factor, &[-0.879, 0.964, 1.0], "0.96 (-0.88 to 1.0)"),
             (Unit::Count, &[1_234.0], "1,234"),
+            (Unit::Count, &[383_584.0, 451_478.0, 459_085.0], "450,000 (380,000 to 460,000)"),
+            (Unit::Count, &[90_437.0, 90_727.0, 90_888.0], "90,700 (90,400 to 90,900)"),
         ] {
             assert_eq!(unit.format_rounded(&Spread::of(values).unwrap()), text);
         }
