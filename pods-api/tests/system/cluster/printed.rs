@@ -246,7 +246,8 @@ fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
     // As if pasted: no command is repeated, and none waits for the reader.
     let script = |block: String| {
         let commands = block.replace("\\\n", "").replace("\n$ ", " && ").replace("$ ", "");
-        format!("helm() {{ command helm \"$@\" {helm_flags}; }}; {commands}")
+        // Other tests install the chart without io_uring.
+        format!("helm() {{ command helm \"$@\" --set ioUring.enabled=true {helm_flags}; }}; {commands}")
     };
     succeed(&mut terminal.shell(&script(block("## On a node", 0))));
     expect_checks(

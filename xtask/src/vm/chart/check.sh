@@ -4,7 +4,7 @@
 export DEADLINE=1300 KUBECONFIG=/etc/kubernetes/admin.conf HOME=/root
 
 # Runs the command of the README that starts with this text.
-as_printed() { sh -ec "$(sed -z 's/\\\n//g' README.md | sed -n "s/^[\$#] \($1\)/\1/p")"; }
+as_printed() { sh -ec "$(sed -z 's/\\\n//g' README.md | sed -n "s/^[\$#] \($1\)/\1/p") ${2:-}"; }
 cli() { crictl exec "$(crictl ps --quiet --latest --name pods-api)" pods-api "$@"; }
 # Prints the time, the node's iowait and its I/O pressure, in hundredths of a second.
 waits() { awk -F '[ =]+' 'NR == 1 {print int($1 * 100)} /^cpu / {print $6} /^some/ {print int($NF / 1e4)}' /proc/uptime /proc/stat /proc/pressure/io; }
@@ -93,7 +93,7 @@ kubectl create clusterrolebinding fluentd --clusterrole fluentd --serviceaccount
 # The node has no kube-proxy, so a host alias would lead nowhere.
 sed 's/watcher/fluentd/; s/namespace: agents/namespace: default/; s/test:1/busybox:1/
     s|{labels:|{annotations: {pods-api/host-alias: "false"}, labels:|' watcher.yaml | kubectl create --filename -
-as_printed 'helm install'
+as_printed 'helm install' '--set ioUring.enabled=true'
 as_printed 'kubectl rollout'
 as_printed 'helm upgrade'
 as_printed 'kubectl rollout'
