@@ -12,7 +12,21 @@ const MAX_NAMED: usize = 10;
 
 /// Returns the check, which is degraded while a container is frozen or the kubelet does not report a pod.
 /// `has_prober` is whether the probes are turned on.
-pub(super) fn check(report: &OutageReport, served: &Snapshot, has_prober: bool) -> ReadinessCheck {
+///
+/// `is_path_unused` means that nothing shows that the kubelet reads the manifests.
+pub(super) fn check(
+    report: &OutageReport,
+    served: &Snapshot,
+    has_prober: bool,
+    is_path_unused: bool,
+) -> ReadinessCheck {
+    // The pod of a leftover manifest never gets a report. The check of the manifests explains that.
+    let mut report = report.clone();
+    report
+        .unreported
+        .retain(|(_, cause)| !is_path_unused || *cause != MissingReport::NoMirror { has_sandbox: false });
+    let report = &report;
+
     let mut detail = summary(report, has_prober);
 
     if count_unreported(report, MissingReport::CutOff) > 0 {
@@ -81,4 +95,20 @@ fn static_pods_without_mirror(report: &OutageReport, served: &Snapshot) -> Strin
         );
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leftover_manifest_raises_no_alert() {
+        let state = |has_sandbox, is_path_unused| {
+            let unreported = vec![("leftover".into(), MissingReport::NoMirror { has_sandbox })];
+            let report = OutageReport { unreported, ..OutageReport::default() };
+            check(&report, &Snapshot::default(), true, is_path_unused).state
+        };
+        assert_eq!(state(false, true), CheckState::Ok);
+        assert_eq!([state(false, false), state(true, true)], [CheckState::Degraded; 2]);
+    }
 }

@@ -119,7 +119,7 @@ pub(crate) struct ProbeTarget {
 pub(crate) type ProbeRun = (Arc<ProbeTarget>, ProbeOutcome);
 
 /// The probes to run, and what they achieve.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct OutageReport {
     pub(crate) stage: OutageStage,
     pub(crate) targets: Vec<Arc<ProbeTarget>>,

@@ -22,7 +22,7 @@ mod entry;
 mod evidence;
 mod removed;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -62,6 +62,8 @@ pub(super) struct StaticPods {
     mirrors: HashMap<PodUid, StaticPodKey>,
     /// The name of each static pod in the container runtime.
     sandboxes: HashMap<PodUid, StaticPodKey>,
+    /// Those of `sandboxes` that have containers, also ended ones. Only a guessed path needs them.
+    with_containers: HashSet<PodUid>,
     /// The name of each published pod.
     published: HashMap<PodUid, StaticPodKey>,
     /// Manifests that wait for their UID, and until when. `None` if the kubelet did not list the pod in that
@@ -301,13 +303,13 @@ impl StaticPods {
         // Choose the pod. The sandbox is no proof that a CNI plugin can wait for, because it comes after the
         // plugin's answer. Nor is the mirror pod, which an outage or admission can prevent.
         let is_waiting = self.waiting.contains_key(key);
-        let needs_proof = self.is_path_guessed
-            && (self.has_kubelet_list || entry.manifest.as_ref().is_some_and(has_host_network));
-        let mut pod = if needs_proof {
-            entry.proven_pod(is_waiting, self.runtime)
-        } else {
-            entry.pod(is_waiting, self.runtime)
-        };
+        let has_proof = |uid: &PodUid| entry.is_kept_by_kubelet(uid) || self.with_containers.contains(uid);
+        let needs_proof = self.has_kubelet_list || entry.manifest.as_ref().is_some_and(has_host_network);
+        let mut pod = entry.pod(is_waiting, self.runtime);
+        if self.is_path_guessed && !pod.as_ref().is_some_and(|pod| has_proof(&pod.uid)) {
+            // The kubelet can run a pod of this name from another path.
+            pod = entry.pod_of_other_path(self.runtime).or(pod.filter(|_| !needs_proof));
+        }
 
         // Without a manifest, the pod comes from the kubelet's list or from a mirror pod. It is not served in
         // two cases. A mirror with the UID of another static pod is not the kubelet's. And a pod whose

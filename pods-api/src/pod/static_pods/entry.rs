@@ -287,17 +287,14 @@ impl StaticPod {
         }
     }
 
-    /// The pod to publish if the kubelet may not read the manifest. Without proof, the manifest is ignored.
-    pub(super) fn proven_pod(&self, is_waiting: bool, runtime: RuntimeEvidence) -> Option<SourcePod> {
-        match self.pod(is_waiting, runtime) {
-            Some(pod) if self.has_proof(&pod.uid) => Some(pod),
-            _ => self.pod_without_manifest(runtime).map(encoded_as_manifest),
-        }
+    /// The pod to publish if the kubelet does not read the manifest.
+    pub(super) fn pod_of_other_path(&self, runtime: RuntimeEvidence) -> Option<SourcePod> {
+        self.pod_without_manifest(runtime).map(encoded_as_manifest)
     }
 
     /// Whether something shows that the kubelet has this pod now. A stopped sandbox and a deleted mirror
     /// remain after the kubelet has dropped a pod.
-    fn has_proof(&self, uid: &PodUid) -> bool {
+    pub(super) fn is_kept_by_kubelet(&self, uid: &PodUid) -> bool {
         let is_mirrored = self.mirror.as_ref().is_some_and(|it| it.identity.uid == *uid && !it.is_deleted);
         self.listed_pod(uid).is_some() || self.has_ready_sandbox(uid) || is_mirrored
     }

@@ -41,6 +41,23 @@ impl StaticPods {
         self.reconsider_guessed_manifests();
     }
 
+    /// Records whether the runtime has containers of a pod whose sandbox is known. The kubelet removes those of a
+    /// pod that it has dropped long before the sandbox, but keeps those of a pod that has finished or restarts.
+    pub(in crate::pod) fn set_has_containers(&mut self, uid: &PodUid, has_containers: bool) {
+        if self.is_path_guessed
+            && let Some(key) = self.sandboxes.get(uid)
+        {
+            let has_changed = if has_containers {
+                self.with_containers.insert(uid.clone())
+            } else {
+                self.with_containers.remove(uid)
+            };
+            if has_changed {
+                self.dirty.push(key.clone());
+            }
+        }
+    }
+
     /// Whether a manifest in a guessed path needs proof depends on the kubelet's list.
     fn reconsider_guessed_manifests(&mut self) {
         if self.is_path_guessed {
@@ -163,6 +180,7 @@ impl StaticPods {
     /// Records that the container runtime has nothing of the pod with this UID.
     fn remove_sandbox(&mut self, uid: &PodUid) {
         let Some(key) = self.sandboxes.remove(uid) else { return };
+        self.with_containers.remove(uid);
         if let Some(entry) = self.pods.get_mut(&key) {
             entry.sandboxes.retain(|known| known.uid != *uid);
             // A disconnected kubelet would list the pod for ever.

@@ -543,9 +543,24 @@ fn cni_plugin_finds_the_pod_of_a_guessed_path_before_it_has_a_sandbox() {
 
 #[test]
 fn manifest_in_a_guessed_path_does_not_hide_a_pod_from_another_path() {
+    let forgotten = source_pod(metadata("forgotten", "etcd-n", "1"), false);
+    for file in [forgotten.clone(), in_host_network(forgotten)] {
+        let mut fixture = Fixture::new();
+        fixture.pods.is_path_guessed = true;
+        fixture.set_manifests(&[file]);
+        fixture.set_sandboxes(&[sandbox("kubelet", "etcd-n", "2", 5)]);
+        assert_eq!(fixture.set_mirror(&mirror("kubelet", "etcd-n", "2")), ["kubelet"]);
+    }
+}
+
+#[test]
+fn finished_pod_of_a_guessed_path_stays_without_a_mirror_while_it_has_containers() {
     let mut fixture = Fixture::new();
     fixture.pods.is_path_guessed = true;
-    fixture.set_manifests(&[in_host_network(source_pod(metadata("forgotten", "etcd-n", "1"), false))]);
-    fixture.set_sandboxes(&[sandbox("kubelet", "etcd-n", "2", 5)]);
-    assert_eq!(fixture.set_mirror(&mirror("kubelet", "etcd-n", "2")), ["kubelet"]);
+    fixture.set_manifests(&[in_host_network(manifest("provisional", "job-n", "1"))]);
+    fixture.set_sandboxes(&[sandbox("kubelet", "job-n", "1", 5)]);
+    fixture.pods.set_has_containers(&"kubelet".into(), true);
+    assert_eq!(fixture.set_sandboxes(&[stopped_sandbox("kubelet", "job-n")]), ["kubelet"]);
+    fixture.pods.set_has_containers(&"kubelet".into(), false);
+    assert_eq!(fixture.take_changes(), NO_PODS, "the kubelet has dropped the pod");
 }

@@ -93,6 +93,7 @@ impl<S: EventSink> StoreWriter<S> {
             Update::Live { pods } => {
                 for (uid, live) in &pods {
                     self.static_pods.set_sandbox(uid, live.kubelet_identity());
+                    self.static_pods.set_has_containers(uid, has_containers(&**live));
                 }
                 let uids = self.live.update(pods);
                 self.sources.affected(uids)
@@ -102,6 +103,9 @@ impl<S: EventSink> StoreWriter<S> {
                 self.delivered.push(SourceId::Cri);
                 let identities = pods.iter().filter_map(|(_, live)| live.kubelet_identity());
                 self.static_pods.replace_sandboxes(identities);
+                for (uid, live) in &pods {
+                    self.static_pods.set_has_containers(uid, has_containers(&**live));
+                }
                 self.live.replace(pods, absent);
                 self.all_pods()
             }
@@ -131,4 +135,9 @@ impl<S: EventSink> StoreWriter<S> {
             }
         }
     }
+}
+
+fn has_containers(live: &dyn crate::pod::LiveStatus) -> bool {
+    let runtime = live.runtime_state().and_then(|state| state.evidence());
+    runtime.is_some_and(|(pod, _)| !pod.containers().is_empty())
 }
