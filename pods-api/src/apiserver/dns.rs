@@ -268,7 +268,9 @@ impl Host {
     /// server, so the error names the lookup.
     fn explain(&self, lookup: Instant, errors: Vec<(SocketAddr, BoxError)>) -> BoxError {
         let state = self.state.borrow();
-        let of_known_address = errors.into_iter().find(|(address, _)| state.addresses.contains(address));
+        // A name can have addresses at which no server ever listens. The error of a handshake says more.
+        let of_known_addresses = errors.into_iter().filter(|(address, _)| state.addresses.contains(address));
+        let of_known_address = of_known_addresses.min_by_key(|(_, error)| is_of_socket(error));
         let error = match of_known_address {
             Some((_, error)) => error,
             None => timed_out(),
@@ -361,6 +363,13 @@ async fn ask_system(name: String) -> Answer {
         Some(Err(error)) => Err(error.to_string()),
         None => Err("no answer in time".to_owned()),
     }
+}
+
+/// Whether the kernel has reported an error, such as a refused connection.
+fn is_of_socket(error: &BoxError) -> bool {
+    causes::chain(&**error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|it| it.raw_os_error().is_some())
 }
 
 fn timed_out() -> BoxError {

@@ -232,6 +232,16 @@ async fn error_names_the_lookup_unless_the_address_is_current() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refusal_at_one_address_hides_no_failed_handshake_at_another() {
+    let network = Network::new(Duration::ZERO, &[OLD, NEW]);
+    let attempt = |tried| async move {
+        let refusal = io::Error::from_raw_os_error(libc::ECONNREFUSED);
+        Err::<(), BoxError>(if tried == address(OLD) { refusal.into() } else { "unknown issuer".into() })
+    };
+    assert_eq!(network.host.clone().connect(attempt).await.unwrap_err().to_string(), "unknown issuer");
+}
+
+#[tokio::test(start_paused = true)]
 async fn ip_address_needs_no_lookup() {
     let host = Host::named("[2001:db8::1]");
     let connected = host.clone().connect(|address| async move { Ok(address) }).await;
