@@ -20,7 +20,7 @@ impl PodTracker {
     ) -> Option<ChangedPod> {
         match event {
             RuntimeEvent::Created(id) => {
-                self.read_later_until(id, ExpectedChange::Created, CREATION_LAG, now)
+                self.read_later_until(id, ExpectedChange::Created, CREATION_LAG, now);
             }
             RuntimeEvent::Started(id) => self.read_now_until(id, ExpectedChange::Started, now),
             RuntimeEvent::Stopped(id) if self.has_shown_exit(&id) => {
