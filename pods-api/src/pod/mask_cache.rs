@@ -68,14 +68,16 @@ impl<T: CachedAnswer> MaskCache<T> {
 
 impl<T: Clone> MaskCache<T> {
     pub(super) fn get(&self, mask: &Mask) -> Option<T> {
-        self.idle.record_use();
         let cached = self.answers.get()?.load();
         let (_, answer) = cached.as_deref()?.iter().find(|(known, _)| known == mask)?;
+        // A miss is no use. Otherwise, a caller that finds no room would keep the answers that take it.
+        self.idle.record_use();
         Some(answer.clone())
     }
 
     /// Keeps an answer whose bytes count in the budget already.
     pub(super) fn insert(&self, mask: &Mask, answer: T) {
+        self.idle.record_use();
         let cell = self.answers.get_or_init(ArcSwapOption::empty);
         let cached = cell.load();
         let others = cached.as_deref().into_iter().flatten().filter(|(known, _)| known != mask);
@@ -146,6 +148,20 @@ mod tests {
 
         budget.set_limit(0);
         assert!(cache.sweep() && budget.used_bytes() == 0);
+    }
+
+    #[test]
+    fn caller_without_room_keeps_no_unused_answer() {
+        let budget = CacheBudget::of_process();
+        let cache = MaskCache::default();
+        cache.get_or_make(&Mask::All, || Bytes::from("unused"));
+        budget.set_limit(budget.used_bytes());
+        let mask = Mask::parse("metadata.name").unwrap();
+        let poll_and_sweep = |_| {
+            cache.get_or_make(&mask, || Bytes::from("wanted"));
+            cache.sweep()
+        };
+        assert!((0..crate::pod::idle::IDLE_SWEEPS).any(poll_and_sweep));
     }
 
     #[test]
