@@ -141,6 +141,19 @@ func TestContainerKeepsItsImageWhenTheSpecChanges(t *testing.T) {
 	equal(t, images(), "a:1 a:2")
 }
 
+func TestNewContainerHasTheImageOfTheSpec(t *testing.T) {
+	pods, writer := NewFakeCache(podWithImage(2, "", "a:1", ""))
+	c, _ := NewFakeContainerCache(pods, Container{ID: "1", PodUID: "web", Name: "a"}, Container{ID: "2", PodUID: "web", Name: "a"})
+	writer.Put(podWithImage(2, "1", "a:1", "other-name:1"))
+	found, _ := c.ByID("1")
+	equal(t, found.Image(), "a:1")
+	// The spec arrives after its container.
+	writer.Put(podWithImage(2, "2", "a:1", "docker.io/library/a:2"))
+	writer.Put(podWithImage(3, "2", "a:2", "docker.io/library/a:2"))
+	found, _ = c.ByID("2")
+	equal(t, found.Image(), "a:2")
+}
+
 func TestStatusHasTheImageIfTheSpecHasChangedBeforeTheStart(t *testing.T) {
 	for _, test := range []struct {
 		generation                 int64
@@ -148,6 +161,7 @@ func TestStatusHasTheImageIfTheSpecHasChangedBeforeTheStart(t *testing.T) {
 	}{
 		{2, "a:2", "docker.io/library/a:1", "docker.io/library/a:1"},
 		{2, "a:1", "docker.io/library/data:1", "docker.io/library/data:1"},
+		{2, "docker.io/a:1", "docker.io/library/a:1", "docker.io/a:1"},
 		{2, "a", "docker.io/library/a:latest", "a"},
 		{2, "a:1@sha256:12", "docker.io/library/a:1", "a:1@sha256:12"},
 		{2, "a@sha256:12", "sha256:34", "a@sha256:12"},

@@ -12,14 +12,14 @@ const (
 	// The paths of the images in the spec.
 	imageFields = "spec.containers.name,spec.containers.image,spec.initContainers.name,spec.initContainers.image," +
 		"spec.ephemeralContainers.name,spec.ephemeralContainers.image"
-	// The paths that show a change which came before the cache has seen the container.
+	// The paths that show a change which the cache has not seen in its order.
 	statusImageFields = "metadata.generation,status.containerStatuses.image,status.initContainerStatuses.image"
 )
 
 // Image returns the container's image, as the pod's spec named it when the container started. It is empty for a sandbox, and
 // until the container has its name. The cache adds the fields for it to a field mask that has room for them.
 //
-// If the spec had changed before the cache saw the container, this is the name in the status. That needs metadata.generation,
+// If the spec had changed before the cache saw the pod, this can be the name in the status. That needs metadata.generation,
 // which pods have from Kubernetes 1.33 on.
 func (m ContainerMatch) Image() string {
 	if m.Container == nil || m.Container.Name == "" {
@@ -49,15 +49,17 @@ func imageInSpec(pod *corev1.Pod, name string) string {
 func (e *entry) findReplacedImages(old *entry) {
 	for i := range e.containers {
 		c := &e.containers[i]
-		wanted := imageInSpec(e.pod, c.name)
-		if wanted == "" {
+		wanted, reported := imageInSpec(e.pod, c.name), e.imageInStatus(c.id)
+		// The container can also arrive before the spec that it was made from.
+		if wanted == "" || shortImageName(reported) == shortImageName(wanted) {
 			continue
 		}
-		image := old.imageOf(c.id)
-		if image == "" {
-			if reported := e.imageInStatus(c.id); !mayBeSameImage(reported, wanted) {
-				image = reported
-			}
+		var image string
+		if old != nil {
+			image = old.imageOf(c.id)
+		} else if e.pod.Generation > 1 && !strings.Contains(reported, "sha256:") && !strings.Contains(wanted, "@") {
+			// The change can have come before the cache. A hash cannot be compared with a name.
+			image = reported
 		}
 		if image != wanted {
 			c.replacedImage = image
@@ -65,11 +67,8 @@ func (e *entry) findReplacedImages(old *entry) {
 	}
 }
 
-// imageOf returns the image of a container that the entry knows. It accepts a nil entry.
+// imageOf returns the image of a container that the entry knows.
 func (e *entry) imageOf(id string) string {
-	if e == nil {
-		return ""
-	}
 	i := slices.IndexFunc(e.containers, func(c container) bool { return c.id == id })
 	if i < 0 {
 		return ""
@@ -87,22 +86,16 @@ func (e *entry) replacedImage(id string) string {
 	return ""
 }
 
-// imageInStatus returns the image in the status, if the spec has been changed. Otherwise it can only be another name of the image.
 func (e *entry) imageInStatus(id string) string {
-	if e.pod.Generation > 1 {
-		for status := range e.statuses() {
-			if withoutScheme(status.ContainerID) == id {
-				return status.Image
-			}
+	for status := range e.statuses() {
+		if withoutScheme(status.ContainerID) == id {
+			return status.Image
 		}
 	}
 	return ""
 }
 
-// mayBeSameImage allows for runtimes that complete "nginx" to "docker.io/library/nginx:latest", and that report a hash for an
-// image without a tag.
-func mayBeSameImage(reported, wanted string) bool {
-	wanted, _, _ = strings.Cut(wanted, "@")
-	isCompleted := func(name string) bool { return strings.HasSuffix("/"+name, "/"+wanted) }
-	return strings.Contains(reported, "sha256:") || isCompleted(reported) || isCompleted(strings.TrimSuffix(reported, ":latest"))
+// shortImageName leaves out the registry and the path, because runtimes report "nginx" as "docker.io/library/nginx:latest".
+func shortImageName(image string) string {
+	return strings.TrimSuffix(image[strings.LastIndexByte(image, '/')+1:], ":latest")
 }

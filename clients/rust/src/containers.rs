@@ -63,7 +63,7 @@ impl ContainerMatch {
     /// The container's image, as the pod's spec named it when the container started. `None` for a sandbox, and
     /// until the container has its name. The cache adds the fields for it to a field mask that has room for them.
     ///
-    /// If the spec had changed before the cache saw the container, this is the name in the status. That needs
+    /// If the spec had changed before the cache saw the pod, this can be the name in the status. That needs
     /// `metadata.generation`, which pods have from Kubernetes 1.33 on.
     pub fn image(&self) -> Option<&str> {
         let name = &self.container.as_ref()?.name;

@@ -9,7 +9,7 @@ use crate::entry::{Container, Entry, statuses, without_scheme};
 /// The paths of the images in the spec.
 pub(crate) const SPEC_FIELDS: &str = "spec.containers.name,spec.containers.image,spec.initContainers.name,\
     spec.initContainers.image,spec.ephemeralContainers.name,spec.ephemeralContainers.image";
-/// The paths that show a change which came before the cache has seen the container.
+/// The paths that show a change which the cache has not seen in its order.
 pub(crate) const STATUS_FIELDS: &str =
     "metadata.generation,status.containerStatuses.image,status.initContainerStatuses.image";
 
@@ -25,29 +25,28 @@ pub(crate) fn in_spec<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
 /// Returns the image of a container of `pod`, if the spec has another one. `old` is the pod's last state.
 pub(crate) fn replaced(pod: &Pod, old: Option<&Entry>, container: &Container) -> Option<Arc<str>> {
     let wanted = in_spec(pod, &container.name)?;
-    let remembered = old.and_then(|old| {
+    let status = statuses(pod).find(|status| without_scheme(status.container_id()) == &*container.id);
+    let reported = status.map_or("", |status| status.image());
+    // The container can also arrive before the spec that it was made from.
+    if has_same_name(reported, wanted) {
+        return None;
+    }
+    let image = if let Some(old) = old {
         let known = old.containers.iter().find(|known| known.id == container.id)?;
-        known.replaced_image.as_deref().or_else(|| in_spec(&old.pod, &known.name))
-    });
-    let image = remembered.or_else(|| in_status(pod, container).filter(|it| !may_be_same(it, wanted)))?;
+        known.replaced_image.as_deref().or_else(|| in_spec(&old.pod, &known.name))?
+    } else {
+        // The change can have come before the cache. A hash cannot be compared with a name.
+        let may_have_changed = pod.metadata.as_ref()?.generation() > 1;
+        let are_names = !reported.is_empty() && !reported.contains("sha256:") && !wanted.contains('@');
+        (may_have_changed && are_names).then_some(reported)?
+    };
     (image != wanted).then(|| image.into())
 }
 
-/// The image in the status, if the spec has been changed. Otherwise it can only be another name of the image.
-fn in_status<'a>(pod: &'a Pod, container: &Container) -> Option<&'a str> {
-    if pod.metadata.as_ref()?.generation() <= 1 {
-        return None;
-    }
-    let status = statuses(pod).find(|status| without_scheme(status.container_id()) == &*container.id)?;
-    Some(status.image()).filter(|image| !image.is_empty())
-}
-
-/// Runtimes complete `nginx` to `docker.io/library/nginx:latest`, and report a hash for an image without a tag.
-fn may_be_same(reported: &str, wanted: &str) -> bool {
-    let wanted = wanted.split_once('@').map_or(wanted, |(name, _)| name);
-    let is_completed =
-        |name: &str| name.strip_suffix(wanted).is_some_and(|it| it.is_empty() || it.ends_with('/'));
-    reported.contains("sha256:")
-        || is_completed(reported)
-        || reported.strip_suffix(":latest").is_some_and(is_completed)
+/// Compares without the registry and the path, because runtimes report `nginx` as
+/// `docker.io/library/nginx:latest`.
+fn has_same_name(reported: &str, wanted: &str) -> bool {
+    let [reported, wanted] =
+        [reported, wanted].map(|image| image.rsplit('/').next().unwrap_or(image).trim_end_matches(":latest"));
+    reported == wanted
 }

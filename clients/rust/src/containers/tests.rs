@@ -84,10 +84,24 @@ fn container_keeps_its_image_when_the_spec_changes() {
 }
 
 #[test]
+fn new_container_has_the_image_of_the_spec() {
+    let (pods, writer) = fake::cache([pod_with_image(2, "", ["a:1", ""])]);
+    let (cache, _writer) =
+        fake::container_cache(pods, ["1", "2"].map(|id| container(id, "web", "a", [0; 3])));
+    writer.put(pod_with_image(2, "1", ["a:1", "other-name:1"]));
+    assert_eq!(cache.by_id("1").unwrap().image(), Some("a:1"));
+    // The spec arrives after its container.
+    writer.put(pod_with_image(2, "2", ["a:1", "docker.io/library/a:2"]));
+    writer.put(pod_with_image(3, "2", ["a:2", "docker.io/library/a:2"]));
+    assert_eq!(cache.by_id("2").unwrap().image(), Some("a:2"));
+}
+
+#[test]
 fn status_has_the_image_if_the_spec_has_changed_before_the_start() {
     for (generation, images, expected) in [
         (2, ["a:2", "docker.io/library/a:1"], "docker.io/library/a:1"),
         (2, ["a:1", "docker.io/library/data:1"], "docker.io/library/data:1"),
+        (2, ["docker.io/a:1", "docker.io/library/a:1"], "docker.io/a:1"),
         (2, ["a", "docker.io/library/a:latest"], "a"),
         (2, ["a:1@sha256:12", "docker.io/library/a:1"], "a:1@sha256:12"),
         (2, ["a@sha256:12", "sha256:34"], "a@sha256:12"),
