@@ -18,14 +18,23 @@ const MAX_NAME_BYTES: usize = 384;
 pub(super) enum LineKey {
     /// A UID in the name of a cgroup, which is certainly that of a pod.
     PodCgroup(String),
-    /// A UID that the text before it calls that of a pod, as in `podUID=`.
-    PodUid(String),
     /// Text in the form of a UID. It can also be the ID of a request or a trace.
-    Uid(String),
+    Uid(String, UidName),
     ContainerId(String),
     CgroupId(u64),
     Pid(u32),
     Ip(IpAddr),
+}
+
+/// What the text before a UID calls it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum UidName {
+    /// As in `podUID=` or `/var/log/pods/`.
+    Pod,
+    /// As in `trace_id=` or `"session": `.
+    Other,
+    /// As in the column of a table or of an access log.
+    Missing,
 }
 
 /// The keys of one line.
@@ -61,7 +70,7 @@ impl LineKeys {
         } else if let Some(ColumnPid::Owner(number) | ColumnPid::Writer(number)) = column_pid {
             self.reused.clear();
             self.reused.extend(pid(number));
-        } else if self.lasting.iter().any(names_pod) {
+        } else if self.lasting.iter().any(|key| names_pod(key, line)) {
             self.reused.clear();
         } else if self.reused.is_empty() && line.iter().any(|byte| b".:".contains(byte)) {
             self.reused.extend(addresses(line).map(LineKey::Ip).take(MAX_KEYS));
@@ -131,39 +140,48 @@ fn identifier(before: &[u8], text: &[u8], word: &[u8]) -> Option<(LineKey, usize
     let key = if digits.len() == 8 || length == HASH_CHARS {
         // The systemd driver writes underscores for dashes.
         let uid = Some(found.replace('_', "-")).filter(|uid| is_uid(uid))?;
-        if prefix > 0 {
-            LineKey::PodCgroup(uid)
-        } else if introduces_pod(before) {
-            LineKey::PodUid(uid)
-        } else {
-            LineKey::Uid(uid)
-        }
+        if prefix > 0 { LineKey::PodCgroup(uid) } else { LineKey::Uid(uid, name_of_uid(before)) }
     } else {
         (SHORTEST_ID..=ID_CHARS).contains(&length).then(|| LineKey::ContainerId(found.to_owned()))?
     };
     Some((key, prefix + length))
 }
 
-/// Whether the text before a UID says that it is a pod's.
-///
-/// The last name or path before it decides. Examples are `podUID=`, `"uid": "`, `deleted pod `,
-/// `/var/log/pods/shop_web_`, and the kubelet's `web_shop(`.
-fn introduces_pod(before: &[u8]) -> bool {
+/// Reads the last name or path before a UID. Those of pods are like `podUID=`, `"uid": "`, `deleted pod ` and
+/// `/var/log/pods/shop_web_`.
+fn name_of_uid(before: &[u8]) -> UidName {
     let recent = &before[before.len().saturating_sub(MAX_NAME_BYTES)..];
     let mut fields = recent.rsplit(|byte| byte.is_ascii_whitespace() || b",;?&{".contains(byte));
-    let Some(field) = fields.find(|field| field.iter().any(u8::is_ascii_alphanumeric)) else { return false };
-    let field = field.to_ascii_lowercase();
-    let last_word = field.rsplit(|byte| !byte.is_ascii_alphanumeric()).find(|word| !word.is_empty());
-    let has_pod = field.windows(3).any(|it| it == b"pod");
-    has_pod || last_word == Some(b"uid") || (field.ends_with(b"(") && field.contains(&b'_'))
+    let field = fields.find(|field| field.iter().any(u8::is_ascii_alphanumeric)).unwrap_or_default();
+    let field = String::from_utf8_lossy(field).to_ascii_lowercase();
+    let last_word = field.rsplit(|it: char| !it.is_ascii_alphanumeric()).find(|word| !word.is_empty());
+    let without_quote = field.trim_end_matches(['"', '\\']);
+    if field.contains("pod") || last_word == Some("uid") {
+        UidName::Pod
+    } else if without_quote.ends_with('=') || without_quote.ends_with("\":") {
+        UidName::Other
+    } else {
+        UidName::Missing
+    }
 }
 
 /// Whether a key names a pod even if that is deleted. The start of a container ID can also be a size or a time.
-fn names_pod(key: &LineKey) -> bool {
+fn names_pod(key: &LineKey, line: &[u8]) -> bool {
     match key {
         LineKey::ContainerId(id) => id.len() == ID_CHARS,
-        key => matches!(key, LineKey::PodUid(_)),
+        LineKey::Uid(_, UidName::Other) => false,
+        LineKey::Uid(_, UidName::Missing) => !is_about_request(line),
+        _ => true,
     }
+}
+
+fn is_about_request(line: &[u8]) -> bool {
+    line.split(|byte| !byte.is_ascii_alphanumeric()).any(|word| {
+        let begins_with =
+            |start: &&[u8]| word.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start));
+        matches!(word, b"HTTP" | b"GET" | b"POST" | b"PUT")
+            || [&b"request"[..], b"trace"].iter().any(begins_with)
+    })
 }
 
 fn pid(number: u64) -> Option<LineKey> {

@@ -58,7 +58,9 @@ async fn only_the_uid_of_a_pod_hides_an_ip() {
         }
     };
     for format in [
-        "0.004 502 ID!",
+        r#""GET / HTTP/1.1" 0.004 502 ID!"#,
+        r#"{"session": "ID!"}"#,
+        "request ID! has failed",
         r#""GET /api/pods HTTP/1.1" "client" "ID!""#,
         r#"{"pod":"web","trace_id":"ID!"}"#,
         "uuid=ID!",
@@ -71,6 +73,11 @@ async fn only_the_uid_of_a_pod_hides_an_ip() {
         r#"pod="shop/old" podUID="ID!""#,
         r#"{"name": "old", "uid": "ID!"}"#,
         "K8S_POD_UID=ID!",
+        "shop old ID!",
+        "shop,old,ID!",
+        "Add: shop:old:ID!:net1",
+        "pod shop/old (ID!)",
+        "the request for pod ID! has failed",
         "deleted pod ID!",
         "/var/log/pods/shop_old_ID!/main/0.log",
         "/var/lib/kubelet/pods/ID!/volumes",
