@@ -17,7 +17,7 @@
 //! | 1 | [`app`] | Starts and stops the server, and reports its health, metrics and log |
 //! | 1 | [`cli`] | *Optional.* The commands that ask a server: `get`, `lookup`, `doctor` and others |
 //! | 2 | [`config`] | Turns flags into the configuration of the other modules |
-//! | 3 | [`proxy`] | *Optional.* Serves pods with the label `pods-api/view`, from the cache or from the API server |
+//! | 3 | [`proxy`] | *Optional.* Serves moved agents, from the cache or from the API server |
 //! | 4 | [`api`] | The protocols for clients: gRPC, and the *optional* Kubernetes API |
 //! | 4 | [`source`] | Follows the API server, the kubelet, the manifests, the container runtime and the kernel |
 //! | 5 | [`service`] | Admits calls, and selects the pods and fields that a caller sees |

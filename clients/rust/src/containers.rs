@@ -60,8 +60,9 @@ pub struct ContainerMatch {
 }
 
 impl ContainerMatch {
-    /// The container's image, as the pod's spec named it when the container started. `None` for a sandbox, and
-    /// until the container has its name. The cache adds the fields for it to a field mask that has room for them.
+    /// The container's image, as the pod's spec named it when the container started. `None` for a sandbox,
+    /// and until the container has its name. The cache adds the fields for it to a field mask that has room
+    /// for them.
     ///
     /// If the spec had changed before the cache saw the pod, this can be the name in the status. That needs
     /// `metadata.generation`, which pods have from Kubernetes 1.33 on.

@@ -22,8 +22,8 @@ const MAX_MASKS: usize = 8;
 pub(crate) struct MaskCache<T> {
     /// The oldest first. Readers add answers, and the control thread evicts them.
     ///
-    /// The first answer creates the cell. Dropping a cell visits all threads, and the store drops unused caches
-    /// with each change.
+    /// The first answer creates the cell. Dropping a cell visits all threads, and the store drops unused
+    /// caches with each change.
     answers: OnceLock<ArcSwapOption<Vec<(Mask, T)>>>,
     pub(super) idle: IdleCountdown,
 }

@@ -168,8 +168,8 @@ impl<'a> PodEdit<'a> {
         if let Some(status) = new_status {
             put_length_field(&mut out, number::POD_STATUS, status);
         }
-        // The pod can stay in memory for long, and a removed field can be larger than all others. Shrinking the
-        // buffer in place would leave holes in the heap that are too small for the next pod of a list.
+        // The pod can stay in memory for long, and a removed field can be larger than all others. Shrinking
+        // the buffer in place would leave holes in the heap that are too small for the next pod of a list.
         let has_much_spare = out.capacity() - out.len() > out.len() / 4;
         Ok(if has_much_spare { Bytes::copy_from_slice(&out) } else { out.into() })
     }

@@ -101,7 +101,8 @@ impl TreeNode {
         distinct
     }
 
-    /// The keys and values that [`TreeNode::get`] finds. A call of that for each key would take quadratic time.
+    /// The keys and values that [`TreeNode::get`] finds. A call of that for each key would take quadratic
+    /// time.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, &TreeNode)> {
         let members = self.distinct_members().into_iter();
         members.filter(|member| member.value.value != Value::Null).map(|member| (&*member.key, &member.value))

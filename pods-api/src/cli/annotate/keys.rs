@@ -165,7 +165,8 @@ fn name_of_uid(before: &[u8]) -> UidName {
     }
 }
 
-/// Whether a key names a pod even if that is deleted. The start of a container ID can also be a size or a time.
+/// Whether a key names a pod even if that is deleted. The start of a container ID can also be a size or a
+/// time.
 fn names_pod(key: &LineKey, line: &[u8]) -> bool {
     match key {
         LineKey::ContainerId(id) => id.len() == ID_CHARS,

@@ -41,8 +41,9 @@ impl StaticPods {
         self.reconsider_guessed_manifests();
     }
 
-    /// Records whether the runtime has containers of a pod whose sandbox is known. The kubelet removes those of a
-    /// pod that it has dropped long before the sandbox, but keeps those of a pod that has finished or restarts.
+    /// Records whether the runtime has containers of a pod whose sandbox is known. The kubelet removes those
+    /// of a pod that it has dropped long before the sandbox, but keeps those of a pod that has finished or
+    /// restarts.
     pub(in crate::pod) fn set_has_containers(&mut self, uid: &PodUid, has_containers: bool) {
         if self.is_path_guessed
             && let Some(key) = self.sandboxes.get(uid)

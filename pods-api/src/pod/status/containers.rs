@@ -231,7 +231,8 @@ fn user(context: &Context<'_>, spec: &SpecContainer<'_>, newest: &Container) -> 
 }
 
 /// The stop signal of the runtime's `newest` container. The kubelet reports it with the feature gate
-/// `ContainerStopSignals`, which is on from 1.38. Only a signal in the spec or in an earlier status shows that.
+/// `ContainerStopSignals`, which is on from 1.38. Only a signal in the spec or in an earlier status shows
+/// that.
 fn stop_signal(context: &Context<'_>, spec: &SpecContainer<'_>, newest: &Container) -> Option<String> {
     let signal = newest.stop_signal.as_deref()?;
     let shows_signal =

@@ -17,7 +17,7 @@ use crate::util::lock;
 /// For how long the API server is not asked about the same token again.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 
-/// For how long an acceptance holds against both clocks, which then cannot tell when the token expires.
+/// How long a token stays valid after the API server has accepted it, if both clocks reject it.
 const ACCEPTANCE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// While the node's clock is wrong, the token of each caller can be untimely.
