@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -117,60 +118,56 @@ func TestPodHasItsContainersAndEachItsImage(t *testing.T) {
 	equal(t, fmt.Sprintf("%q", images), `["" "a:1" "b:1"]`)
 }
 
-// podWithImage returns a pod whose container "a" has these images in the spec and in the status.
-func podWithImage(generation int64, id, wanted, reported string) *corev1.Pod {
+// podWithImage returns a pod whose container "a" has these images in the spec and in the status. Like containerd, the status has
+// a digest only in the image ID.
+func podWithImage(id, wanted, reported string) *corev1.Pod {
 	pod := podWithUID("web")
-	pod.Generation = generation
+	pod.Generation = 2
+	name, _, _ := strings.Cut(reported, "@")
 	pod.Spec.Containers = []corev1.Container{{Name: "a", Image: wanted}}
-	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "a", ContainerID: "containerd://" + id, Image: reported}}
+	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "a", ContainerID: "containerd://" + id, Image: name, ImageID: reported}}
 	return pod
 }
 
-func TestContainerKeepsItsImageWhenTheSpecChanges(t *testing.T) {
-	pods, writer := NewFakeCache(podWithImage(0, "old", "a:1", "docker.io/library/a:1"))
-	c, _ := NewFakeContainerCache(pods, Container{ID: "old", PodUID: "web", Name: "a"}, Container{ID: "new", PodUID: "web", Name: "a"})
-	images := func() string {
-		first, _ := c.ByID("old")
-		second, _ := c.ByID("new")
-		return first.Image() + " " + second.Image()
+// imagesAfter returns the images of the containers "1" and "2" after these states of their pod.
+func imagesAfter(states ...*corev1.Pod) [2]string {
+	pods, writer := NewFakeCache()
+	for _, pod := range states {
+		writer.Put(pod)
 	}
-	writer.Put(podWithImage(0, "old", "a:2", "docker.io/library/a:1"))
-	equal(t, images(), "a:1 a:2")
-	writer.Put(podWithImage(0, "new", "a:2", "docker.io/library/a:2"))
-	writer.Put(podWithImage(0, "new", "a:1", "docker.io/library/a:2"))
-	equal(t, images(), "a:1 a:2")
-}
-
-func TestNewContainerHasTheImageOfTheSpec(t *testing.T) {
-	pods, writer := NewFakeCache(podWithImage(2, "", "a:1", ""))
 	c, _ := NewFakeContainerCache(pods, Container{ID: "1", PodUID: "web", Name: "a"}, Container{ID: "2", PodUID: "web", Name: "a"})
-	writer.Put(podWithImage(2, "1", "a:1", "other-name:1"))
-	found, _ := c.ByID("1")
-	equal(t, found.Image(), "a:1")
-	// The spec arrives after its container.
-	writer.Put(podWithImage(2, "2", "a:1", "docker.io/library/a:2"))
-	writer.Put(podWithImage(3, "2", "a:2", "docker.io/library/a:2"))
-	found, _ = c.ByID("2")
-	equal(t, found.Image(), "a:2")
+	first, _ := c.ByID("1")
+	second, _ := c.ByID("2")
+	return [2]string{first.Image(), second.Image()}
 }
 
-func TestStatusHasTheImageIfTheSpecHasChangedBeforeTheStart(t *testing.T) {
-	for _, test := range []struct {
-		generation                 int64
-		wanted, reported, expected string
-	}{
-		{2, "a:2", "docker.io/library/a:1", "docker.io/library/a:1"},
-		{2, "a:1", "docker.io/library/data:1", "docker.io/library/data:1"},
-		{2, "docker.io/a:1", "docker.io/library/a:1", "docker.io/a:1"},
-		{2, "a", "docker.io/library/a:latest", "a"},
-		{2, "a:1@sha256:12", "docker.io/library/a:1", "a:1@sha256:12"},
-		{2, "a@sha256:12", "sha256:34", "a@sha256:12"},
-		{1, "a:1", "docker.io/library/a:stable", "a:1"},
+func TestEachContainerHasItsImageInAnyOrderOfSpecAndStatus(t *testing.T) {
+	for _, test := range []struct{ old, oldStatus, next, nextStatus string }{
+		{"a", "docker.io/library/a:latest", "docker.io/a:2", "docker.io/library/a:2"},
+		{"blue/a:1", "docker.io/blue/a:1", "green/a:1", "docker.io/green/a:1"},
+		{"r.io/a@sha256:11", "r.io/a@sha256:11", "r.io/a@sha256:22", "r.io/a@sha256:22"},
+		{"r.io/a:1@sha256:11", "r.io/a:1@sha256:11", "r.io/a:1@sha256:22", "r.io/a:1@sha256:22"},
+		{"r.io/a:1", "r.io/a:1", "r.io/a:stable", "r.io/a:2"},
 	} {
-		pods, _ := NewFakeCache(podWithImage(test.generation, "old", test.wanted, test.reported))
-		c, _ := NewFakeContainerCache(pods, Container{ID: "old", PodUID: "web", Name: "a"})
-		found, _ := c.ByID("old")
-		equal(t, found.Image(), test.expected)
+		before, after := podWithImage("1", test.old, test.oldStatus), podWithImage("2", test.next, test.nextStatus)
+		onlySpec, onlyStatus := podWithImage("1", test.next, test.oldStatus), podWithImage("2", test.old, test.nextStatus)
+		expected := [2]string{test.old, test.next}
+		equal(t, imagesAfter(before, onlySpec), expected)
+		equal(t, imagesAfter(before, onlySpec, after), expected)
+		equal(t, imagesAfter(before, after), expected)
+		equal(t, imagesAfter(before, onlyStatus, after)[1], test.next)
+	}
+}
+
+func TestContainerKeepsItsImageWhenTheSpecChangesBack(t *testing.T) {
+	images := imagesAfter(podWithImage("1", "a:1", "a:1"), podWithImage("2", "a:2", "a:2"), podWithImage("2", "a:1", "a:2"))
+	equal(t, images, [2]string{"a:1", "a:2"})
+}
+
+func TestAnotherNameInTheStatusIsNoChangeOfTheImage(t *testing.T) {
+	for _, reported := range []string{"r.io/a:stable", "r.io/b:1", "sha256:11", ""} {
+		equal(t, imagesAfter(podWithImage("1", "r.io/a:1", reported))[0], "r.io/a:1")
+		equal(t, imagesAfter(podWithImage("1", "r.io/a:1", reported), podWithImage("2", "r.io/a:1", reported))[0], "r.io/a:1")
 	}
 }
 

@@ -2,7 +2,6 @@ package podsapi
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -12,15 +11,16 @@ const (
 	// The paths of the images in the spec.
 	imageFields = "spec.containers.name,spec.containers.image,spec.initContainers.name,spec.initContainers.image," +
 		"spec.ephemeralContainers.name,spec.ephemeralContainers.image"
-	// The paths that show a change which the cache has not seen in its order.
-	statusImageFields = "metadata.generation,status.containerStatuses.image,status.initContainerStatuses.image"
+	// The paths that show which image a container has.
+	statusImageFields = "status.containerStatuses.image,status.containerStatuses.imageID," +
+		"status.initContainerStatuses.image,status.initContainerStatuses.imageID"
 )
 
-// Image returns the container's image, as the pod's spec named it when the container started. It is empty for a sandbox, and
-// until the container has its name. The cache adds the fields for it to a field mask that has room for them.
+// Image returns the container's image, as the pod's spec names it. It is empty for a sandbox, and until the container has its
+// name. The cache adds the fields for it to a field mask that has room for them.
 //
-// If the spec had changed before the cache saw the pod, this can be the name in the status. That needs metadata.generation,
-// which pods have from Kubernetes 1.33 on.
+// After "kubectl set image", the old container keeps its image if the cache has seen that image in both the spec and the status.
+// Otherwise, such as when the cache starts after the change, it gets the new one.
 func (m ContainerMatch) Image() string {
 	if m.Container == nil || m.Container.Name == "" {
 		return ""
@@ -47,33 +47,16 @@ func imageInSpec(pod *corev1.Pod, name string) string {
 // findReplacedImages notes the containers whose image is not that of the spec. After "kubectl set image", the spec has the new
 // image while the old container still runs. The pod's last state, old, can be nil.
 func (e *entry) findReplacedImages(old *entry) {
+	if old == nil {
+		return
+	}
 	for i := range e.containers {
 		c := &e.containers[i]
-		wanted, reported := imageInSpec(e.pod, c.name), e.imageInStatus(c.id)
-		// The container can also arrive before the spec that it was made from.
-		if wanted == "" || shortImageName(reported) == shortImageName(wanted) {
-			continue
-		}
-		var image string
-		if old != nil {
-			image = old.imageOf(c.id)
-		} else if e.pod.Generation > 1 && !strings.Contains(reported, "sha256:") && !strings.Contains(wanted, "@") {
-			// The change can have come before the cache. A hash cannot be compared with a name.
-			image = reported
-		}
-		if image != wanted {
+		image := cmp.Or(old.replacedImage(c.id), old.confirmedImage(c))
+		if image != imageInSpec(e.pod, c.name) {
 			c.replacedImage = image
 		}
 	}
-}
-
-// imageOf returns the image of a container that the entry knows.
-func (e *entry) imageOf(id string) string {
-	i := slices.IndexFunc(e.containers, func(c container) bool { return c.id == id })
-	if i < 0 {
-		return ""
-	}
-	return cmp.Or(e.containers[i].replacedImage, imageInSpec(e.pod, e.containers[i].name))
 }
 
 // replacedImage returns the image of a container, if the spec now has another one.
@@ -86,16 +69,28 @@ func (e *entry) replacedImage(id string) string {
 	return ""
 }
 
-func (e *entry) imageInStatus(id string) string {
+// confirmedImage returns the image in the spec if the container's status has it, too. Neither is proof alone: a container can
+// arrive before the spec that it was made from, and the status can have another tag of the same image.
+func (e *entry) confirmedImage(c *container) string {
+	image := imageInSpec(e.pod, c.name)
 	for status := range e.statuses() {
-		if withoutScheme(status.ContainerID) == id {
-			return status.Image
+		if withoutScheme(status.ContainerID) == c.id && hasImage(status, image) {
+			return image
 		}
 	}
 	return ""
 }
 
-// shortImageName leaves out the registry and the path, because runtimes report "nginx" as "docker.io/library/nginx:latest".
-func shortImageName(image string) string {
-	return strings.TrimSuffix(image[strings.LastIndexByte(image, '/')+1:], ":latest")
+func hasImage(status *corev1.ContainerStatus, image string) bool {
+	if _, digest, ok := strings.Cut(image, "@"); ok {
+		return strings.HasSuffix(status.ImageID, digest)
+	}
+	return withoutDefaults(status.Image) == withoutDefaults(image)
+}
+
+// withoutDefaults removes what a runtime adds: it reports "nginx" as "docker.io/library/nginx:latest".
+func withoutDefaults(image string) string {
+	image = strings.TrimPrefix(image, "docker.io/")
+	image = strings.TrimPrefix(image, "library/")
+	return strings.TrimSuffix(image, ":latest")
 }

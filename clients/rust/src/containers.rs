@@ -60,12 +60,11 @@ pub struct ContainerMatch {
 }
 
 impl ContainerMatch {
-    /// The container's image, as the pod's spec named it when the container started. `None` for a sandbox,
-    /// and until the container has its name. The cache adds the fields for it to a field mask that has room
-    /// for them.
+    /// The container's image, as the pod's spec names it. `None` for a sandbox, and until the container has
+    /// its name. The cache adds the fields for it to a field mask that has room for them.
     ///
-    /// If the spec had changed before the cache saw the pod, this can be the name in the status. That needs
-    /// `metadata.generation`, which pods have from Kubernetes 1.33 on.
+    /// After `kubectl set image`, the old container keeps its image if the cache has seen that image in both
+    /// the spec and the status. Otherwise, such as when the cache starts after the change, it gets the new one.
     pub fn image(&self) -> Option<&str> {
         let name = &self.container.as_ref()?.name;
         self.replaced_image.as_deref().or_else(|| image::in_spec(&self.pod, name))

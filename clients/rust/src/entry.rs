@@ -57,7 +57,7 @@ impl Entry {
         let former = former.filter(|former| containers.iter().all(|container| container.id != former.id));
         containers.extend(former.take(MAX_FORMER_CONTAINERS).cloned().collect::<Vec<_>>());
         for container in &mut containers {
-            container.replaced_image = image::replaced(&pod, old, container);
+            container.replaced_image = old.and_then(|old| image::replaced(&pod, old, container));
         }
         Self { pod, containers, deleted_at: OnceLock::new() }
     }

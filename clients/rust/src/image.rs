@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use crate::Pod;
 use crate::entry::{Container, Entry, statuses, without_scheme};
+use crate::k8s::io::api::core::v1::ContainerStatus;
 
 /// The paths of the images in the spec.
 pub(crate) const SPEC_FIELDS: &str = "spec.containers.name,spec.containers.image,spec.initContainers.name,\
     spec.initContainers.image,spec.ephemeralContainers.name,spec.ephemeralContainers.image";
-/// The paths that show a change which the cache has not seen in its order.
-pub(crate) const STATUS_FIELDS: &str =
-    "metadata.generation,status.containerStatuses.image,status.initContainerStatuses.image";
+/// The paths that show which image a container has.
+pub(crate) const STATUS_FIELDS: &str = "status.containerStatuses.image,status.containerStatuses.imageID,\
+    status.initContainerStatuses.image,status.initContainerStatuses.imageID";
 
 /// The image that the spec has for the container with this name.
 pub(crate) fn in_spec<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
@@ -23,30 +24,29 @@ pub(crate) fn in_spec<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the image of a container of `pod`, if the spec has another one. `old` is the pod's last state.
-pub(crate) fn replaced(pod: &Pod, old: Option<&Entry>, container: &Container) -> Option<Arc<str>> {
-    let wanted = in_spec(pod, &container.name)?;
-    let status = statuses(pod).find(|status| without_scheme(status.container_id()) == &*container.id);
-    let reported = status.map_or("", |status| status.image());
-    // The container can also arrive before the spec that it was made from.
-    if has_same_name(reported, wanted) {
-        return None;
-    }
-    let image = if let Some(old) = old {
-        let known = old.containers.iter().find(|known| known.id == container.id)?;
-        known.replaced_image.as_deref().or_else(|| in_spec(&old.pod, &known.name))?
-    } else {
-        // The change can have come before the cache. A hash cannot be compared with a name.
-        let may_have_changed = pod.metadata.as_ref()?.generation() > 1;
-        let are_names = !reported.is_empty() && !reported.contains("sha256:") && !wanted.contains('@');
-        (may_have_changed && are_names).then_some(reported)?
-    };
-    (image != wanted).then(|| image.into())
+pub(crate) fn replaced(pod: &Pod, old: &Entry, container: &Container) -> Option<Arc<str>> {
+    let remembered = old.replaced_image(&container.id);
+    let image = remembered.as_deref().or_else(|| confirmed(&old.pod, container))?;
+    (image != in_spec(pod, &container.name)?).then(|| image.into())
 }
 
-/// Compares without the registry and the path, because runtimes report `nginx` as
-/// `docker.io/library/nginx:latest`.
-fn has_same_name(reported: &str, wanted: &str) -> bool {
-    let [reported, wanted] =
-        [reported, wanted].map(|image| image.rsplit('/').next().unwrap_or(image).trim_end_matches(":latest"));
-    reported == wanted
+/// The image in the spec if the container's status has it, too. Neither is proof alone: a container can
+/// arrive before the spec that it was made from, and the status can have another tag of the same image.
+fn confirmed<'a>(pod: &'a Pod, container: &Container) -> Option<&'a str> {
+    let status = statuses(pod).find(|status| without_scheme(status.container_id()) == &*container.id)?;
+    in_spec(pod, &container.name).filter(|image| has_image(status, image))
+}
+
+fn has_image(status: &ContainerStatus, image: &str) -> bool {
+    match image.split_once('@') {
+        Some((_, digest)) => status.image_id().ends_with(digest),
+        None => without_defaults(status.image()) == without_defaults(image),
+    }
+}
+
+/// Removes what a runtime adds: it reports `nginx` as `docker.io/library/nginx:latest`.
+fn without_defaults(image: &str) -> &str {
+    let image = image.strip_prefix("docker.io/").unwrap_or(image);
+    let image = image.strip_prefix("library/").unwrap_or(image);
+    image.strip_suffix(":latest").unwrap_or(image)
 }
