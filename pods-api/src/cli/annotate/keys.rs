@@ -13,28 +13,22 @@ const UUID_CHARS: usize = 36;
 const HASH_CHARS: usize = 32;
 /// Enough for the directory of a pod's logs, which has its namespace and its name.
 const MAX_NAME_BYTES: usize = 384;
+/// How the names of IDs end that look like a UID, in lower case and without punctuation.
+const REQUEST_ID_NAMES: [&str; 6] =
+    ["requestid", "reqid", "traceid", "traceparent00", "correlationid", "sessionid"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum LineKey {
     /// A UID in the name of a cgroup, which is certainly that of a pod.
     PodCgroup(String),
-    /// Text in the form of a UID. It can also be the ID of a request or a trace.
-    Uid(String, UidName),
+    /// Text in the form of a UID.
+    Uid(String),
+    /// The same, but its line shows that it is more likely the ID of a request or a trace.
+    RequestId(String),
     ContainerId(String),
     CgroupId(u64),
     Pid(u32),
     Ip(IpAddr),
-}
-
-/// What the text before a UID calls it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum UidName {
-    /// As in `podUID=` or `/var/log/pods/`.
-    Pod,
-    /// As in `trace_id=` or `"session": `.
-    Other,
-    /// As in the column of a table or of an access log.
-    Missing,
 }
 
 /// The keys of one line.
@@ -57,7 +51,7 @@ impl LineKeys {
             // A process can name any pod in its arguments and files. Only its cgroup, and a container ID that
             // begins the row, are about the process itself.
             let id = columns.word(0, line).filter(|word| word.len() == ID_CHARS);
-            self.lasting.extend(id.and_then(|id| identifier(b"", id, id)).map(|(key, _)| key));
+            self.lasting.extend(id.and_then(|id| identifier(id, id)).map(|(key, _)| key));
             self.find_words(columns.cgroup_cell(line).unwrap_or_default());
             false
         } else {
@@ -70,7 +64,7 @@ impl LineKeys {
         } else if let Some(ColumnPid::Owner(number) | ColumnPid::Writer(number)) = column_pid {
             self.reused.clear();
             self.reused.extend(pid(number));
-        } else if self.lasting.iter().any(|key| names_pod(key, line)) {
+        } else if self.lasting.iter().any(names_pod) {
             self.reused.clear();
         } else if self.reused.is_empty() && line.iter().any(|byte| b".:".contains(byte)) {
             self.reused.extend(addresses(line).map(LineKey::Ip).take(MAX_KEYS));
@@ -89,6 +83,7 @@ impl LineKeys {
     fn find_words(&mut self, line: &[u8]) -> bool {
         let mut rest = line;
         let mut has_cgroup_path = false;
+        let mut is_access_log = false;
         while let Some(start) = rest.iter().position(u8::is_ascii_alphanumeric) {
             let before = &line[..line.len() - rest.len() + start];
             rest = &rest[start..];
@@ -105,10 +100,17 @@ impl LineKeys {
                     has_cgroup_path = true;
                 }
                 Some(b':') if after.starts_with(b"::/") && word == b"0" => has_cgroup_path = true,
+                // An access log has the request in quotes, as in `"GET /cart HTTP/1.1"`.
+                Some(b' ') if after.starts_with(b" /") && before.ends_with(b"\"") => {
+                    is_access_log |= word.iter().all(u8::is_ascii_uppercase);
+                }
                 _ => {}
             }
-            let (id, length) = identifier(before, rest, word).unzip();
-            self.lasting.extend(id);
+            let (id, length) = identifier(rest, word).unzip();
+            self.lasting.extend(id.map(|key| match key {
+                LineKey::Uid(uid) if is_request_id(before, is_access_log) => LineKey::RequestId(uid),
+                key => key,
+            }));
             self.lasting.truncate(MAX_KEYS);
             self.reused.truncate(MAX_KEYS);
             rest = &rest[length.unwrap_or(word.len())..];
@@ -128,8 +130,8 @@ fn is_name_of_cgroup_id(before: &[u8], word: &[u8]) -> bool {
 }
 
 /// Returns the UID or the container ID with which `text` begins, and its length. `word` is the first word of
-/// the text, and `before` is the line up to it.
-fn identifier(before: &[u8], text: &[u8], word: &[u8]) -> Option<(LineKey, usize)> {
+/// the text.
+fn identifier(text: &[u8], word: &[u8]) -> Option<(LineKey, usize)> {
     let digits = word.strip_prefix(b"pod").unwrap_or(word);
     let prefix = word.len() - digits.len();
     if digits.len() < 8 || !digits.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
@@ -140,49 +142,40 @@ fn identifier(before: &[u8], text: &[u8], word: &[u8]) -> Option<(LineKey, usize
     let key = if digits.len() == 8 || length == HASH_CHARS {
         // The systemd driver writes underscores for dashes.
         let uid = Some(found.replace('_', "-")).filter(|uid| is_uid(uid))?;
-        if prefix > 0 { LineKey::PodCgroup(uid) } else { LineKey::Uid(uid, name_of_uid(before)) }
+        if prefix > 0 { LineKey::PodCgroup(uid) } else { LineKey::Uid(uid) }
     } else {
         (SHORTEST_ID..=ID_CHARS).contains(&length).then(|| LineKey::ContainerId(found.to_owned()))?
     };
     Some((key, prefix + length))
 }
 
-/// Reads the last name or path before a UID. Those of pods are like `podUID=`, `"uid": "`, `deleted pod ` and
-/// `/var/log/pods/shop_web_`.
-fn name_of_uid(before: &[u8]) -> UidName {
+/// Whether the UID that follows `before` is that of a request. In doubt it is a pod's, because a line without
+/// a pod is better than one with a wrong pod.
+fn is_request_id(before: &[u8], is_access_log: bool) -> bool {
     let recent = &before[before.len().saturating_sub(MAX_NAME_BYTES)..];
-    let mut fields = recent.rsplit(|byte| byte.is_ascii_whitespace() || b",;?&{".contains(byte));
-    let field = fields.find(|field| field.iter().any(u8::is_ascii_alphanumeric)).unwrap_or_default();
-    let field = String::from_utf8_lossy(field).to_ascii_lowercase();
-    let last_word = field.rsplit(|it: char| !it.is_ascii_alphanumeric()).find(|word| !word.is_empty());
-    let without_quote = field.trim_end_matches(['"', '\\']);
-    if field.contains("pod") || last_word == Some("uid") {
-        UidName::Pod
-    } else if without_quote.ends_with('=') || without_quote.ends_with("\":") {
-        UidName::Other
-    } else {
-        UidName::Missing
+    let mut text = String::from_utf8_lossy(recent).to_ascii_lowercase();
+    if is_access_log {
+        return !ends_with_name_of_pod_uid(&text);
     }
+    text.retain(|it| it.is_ascii_alphanumeric());
+    REQUEST_ID_NAMES.iter().any(|name| text.ends_with(name))
+}
+
+/// Such names are like `poduid=`, `"uid": "` and `/var/log/pods/shop_web_`.
+fn ends_with_name_of_pod_uid(text: &str) -> bool {
+    let text = text.trim_end_matches(|it: char| !it.is_ascii_alphanumeric());
+    let name = text.rsplit([' ', '\t', ',', ';', '?', '&', '{']).next().unwrap_or(text);
+    name.contains("pod") || (name.ends_with("uid") && !name.ends_with("uuid"))
 }
 
 /// Whether a key names a pod even if that is deleted. The start of a container ID can also be a size or a
 /// time.
-fn names_pod(key: &LineKey, line: &[u8]) -> bool {
+fn names_pod(key: &LineKey) -> bool {
     match key {
         LineKey::ContainerId(id) => id.len() == ID_CHARS,
-        LineKey::Uid(_, UidName::Other) => false,
-        LineKey::Uid(_, UidName::Missing) => !is_about_request(line),
+        LineKey::RequestId(_) => false,
         _ => true,
     }
-}
-
-fn is_about_request(line: &[u8]) -> bool {
-    line.split(|byte| !byte.is_ascii_alphanumeric()).any(|word| {
-        let begins_with =
-            |start: &&[u8]| word.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start));
-        matches!(word, b"HTTP" | b"GET" | b"POST" | b"PUT")
-            || [&b"request"[..], b"trace"].iter().any(begins_with)
-    })
 }
 
 fn pid(number: u64) -> Option<LineKey> {

@@ -56,7 +56,7 @@ mod tests {
     fn flood_of_unknown_keys_takes_a_second_and_leaves_the_time_for_container_ids() {
         let (mut misses, start, took) = (Misses::default(), Instant::now(), Duration::from_millis(1));
         let mut now = start;
-        for key in (0..100_000).map(|number| LineKey::PodCgroup(format!("{number}"))) {
+        for key in (0..100_000).map(|number| LineKey::Uid(format!("{number}"))) {
             if misses.has_time_for(&key, now) {
                 misses.insert(&key, now, took);
                 now += took;
@@ -64,6 +64,6 @@ mod tests {
         }
         assert_eq!((now - start).as_millis(), 1_021);
         assert!(misses.has_time_for(&LineKey::ContainerId("a".repeat(64)), now));
-        assert!(misses.has_time_for(&LineKey::PodCgroup("later".into()), now + BURST));
+        assert!(misses.has_time_for(&LineKey::Uid("later".into()), now + BURST));
     }
 }

@@ -147,7 +147,7 @@ impl PodNames {
 
     async fn find(&mut self, key: &LineKey) -> Option<Found> {
         let cached = match (key, &self.pods, &self.containers) {
-            (LineKey::Uid(uid, _) | LineKey::PodCgroup(uid), Some(pods), _) => {
+            (LineKey::Uid(uid) | LineKey::RequestId(uid) | LineKey::PodCgroup(uid), Some(pods), _) => {
                 pods.by_uid(uid).map(Found::from)
             }
             (LineKey::Ip(ip), Some(pods), _) => pods.by_ip(*ip).map(Found::from),
@@ -204,7 +204,7 @@ impl PodNames {
             // The server would refuse these, which raises an alert.
             LineKey::ContainerId(_) if self.grant.require_container_ids().is_err() => return None,
             LineKey::Ip(_) if self.grant.require_visible(["status.podIPs"]).is_err() => return None,
-            LineKey::PodCgroup(uid) | LineKey::Uid(uid, _) => Key::Uid(uid),
+            LineKey::PodCgroup(uid) | LineKey::Uid(uid) | LineKey::RequestId(uid) => Key::Uid(uid),
             LineKey::ContainerId(id) => Key::ContainerId(id),
             LineKey::CgroupId(id) => Key::CgroupId(*id),
             LineKey::Pid(pid) => Key::Pid(*pid),

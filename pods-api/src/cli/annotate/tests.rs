@@ -59,12 +59,13 @@ async fn only_the_uid_of_a_pod_hides_an_ip() {
     };
     for format in [
         r#""GET / HTTP/1.1" 0.004 502 ID!"#,
-        r#"{"session": "ID!"}"#,
-        "request ID! has failed",
+        r#"{"log": "\"DELETE /orders/ID! HTTP/2.0\" 204"}"#,
+        r#"{"sessionId": "ID!"}"#,
+        "X-Request-Id: ID!",
+        "{'req_id': 'ID!'}",
         r#""GET /api/pods HTTP/1.1" "client" "ID!""#,
         r#"{"pod":"web","trace_id":"ID!"}"#,
-        "uuid=ID!",
-        "/pods?request=ID!",
+        "/pods?request_id=ID!",
         "traceparent: 00-ID!-00f067aa0ba902b7-01",
     ] {
         check(format, "\tshop/web").await;
@@ -81,7 +82,14 @@ async fn only_the_uid_of_a_pod_hides_an_ip() {
         "deleted pod ID!",
         "/var/log/pods/shop_old_ID!/main/0.log",
         "/var/lib/kubelet/pods/ID!/volumes",
-        r#"syncing "old_shop(ID!)""#,
+        r#"HTTP lifecycle hook (/warm) in Pod "old_shop(ID!)" failed"#,
+        "tracer request-router-x2x4z ID! app=request-router",
+        "shop debug-session ID!",
+        r#"{"pod":{"id":"ID!"}}"#,
+        "k8sUID=ID!",
+        r#"k8s_main_old_shop_ID!_0 "GET / HTTP/1.1" 200"#,
+        r#""GET / HTTP/1.1" 200 pod_id=ID!"#,
+        r#""GET / HTTP/1.1" 200 k8sUID=ID!"#,
     ] {
         check(format, "").await;
     }
