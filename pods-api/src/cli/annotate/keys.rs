@@ -13,7 +13,8 @@ const UUID_CHARS: usize = 36;
 const HASH_CHARS: usize = 32;
 /// Enough for the directory of a pod's logs, which has its namespace and its name.
 const MAX_NAME_BYTES: usize = 384;
-/// How the names of IDs end that look like a UID, in lower case and without punctuation.
+/// The names of fields that hold the ID of a request, in lower case and without punctuation. The value of
+/// `traceparent` begins with its version, `00`.
 const REQUEST_ID_NAMES: [&str; 6] =
     ["requestid", "reqid", "traceid", "traceparent00", "correlationid", "sessionid"];
 
@@ -23,7 +24,7 @@ pub(super) enum LineKey {
     PodCgroup(String),
     /// Text in the form of a UID.
     Uid(String),
-    /// The same, but its line shows that it is more likely the ID of a request or a trace.
+    /// Text in the form of a UID, which its line shows to be the ID of a request or a trace.
     RequestId(String),
     ContainerId(String),
     CgroupId(u64),
@@ -102,8 +103,12 @@ impl LineKeys {
                 Some(b':') if after.starts_with(b"::/") && word == b"0" => has_cgroup_path = true,
                 // An access log has the request in quotes, as in `"GET /cart HTTP/1.1"`.
                 Some(b' ') if after.starts_with(b" /") && before.ends_with(b"\"") => {
-                    is_access_log |= word.iter().all(u8::is_ascii_uppercase);
+                    let request = after.split(|byte| *byte == b'"').next().unwrap_or_default();
+                    let is_method = word.iter().all(u8::is_ascii_uppercase);
+                    is_access_log |= is_method && request.windows(6).any(|it| it == b" HTTP/");
                 }
+                // A log shipper adds the pod's metadata after the text of the access log.
+                _ if matches!(word, b"pod" | b"k8s") => is_access_log = false,
                 _ => {}
             }
             let (id, length) = identifier(rest, word).unzip();
@@ -161,7 +166,7 @@ fn is_request_id(before: &[u8], is_access_log: bool) -> bool {
     REQUEST_ID_NAMES.iter().any(|name| text.ends_with(name))
 }
 
-/// Such names are like `poduid=`, `"uid": "` and `/var/log/pods/shop_web_`.
+/// Whether `text` ends with a name for a pod's UID, such as `poduid=`, `"uid": "` or `/var/log/pods/shop_web_`.
 fn ends_with_name_of_pod_uid(text: &str) -> bool {
     let text = text.trim_end_matches(|it: char| !it.is_ascii_alphanumeric());
     let name = text.rsplit([' ', '\t', ',', ';', '?', '&', '{']).next().unwrap_or(text);

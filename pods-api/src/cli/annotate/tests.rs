@@ -90,6 +90,12 @@ async fn only_the_uid_of_a_pod_hides_an_ip() {
         r#"k8s_main_old_shop_ID!_0 "GET / HTTP/1.1" 200"#,
         r#""GET / HTTP/1.1" 200 pod_id=ID!"#,
         r#""GET / HTTP/1.1" 200 k8sUID=ID!"#,
+        r#"{"body":"\"GET / HTTP/1.1\" 200","attributes":[{"key":"k8s.pod.uid","value":{"stringValue":"ID!"}}]}"#,
+        r#"{"log":"\"GET / HTTP/1.1\" 200","pod":{"id":"ID!"}}"#,
+        r#""GET / HTTP/1.1" 200 k8s.pod.uid: Str(ID!)"#,
+        r#""GET / HTTP/1.1" 200 container=k8s_main_old_shop_ID!_0"#,
+        r#"msg="GET /healthz failed for old_shop(ID!)""#,
+        r#"msg="DEL /var/run/netns/cni-1 for shop/old (ID!)""#,
     ] {
         check(format, "").await;
     }
