@@ -1,13 +1,9 @@
 //! Generates messages, clients and servers from the `.proto` files, and the descriptor set that the server
 //! embeds. Uses protox, so protoc need not be installed.
-//!
-//! The descriptors have every field. A Rust type that was released has only the fields in `released.txt`.
-
-use std::collections::HashMap;
 
 use anyhow::Context as _;
 use prost::Message as _;
-use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet, field_descriptor_proto};
+use prost_types::{FileDescriptorSet, field_descriptor_proto};
 
 /// The services of this server. The embedded descriptor set contains only these and their messages.
 const SCHEMAS: &[&str] = &[
@@ -20,9 +16,6 @@ const SCHEMAS: &[&str] = &[
 const RUNTIME_SCHEMAS: &[&str] =
     &["runtime/v1/api.proto", "containerd/services/events/v1/events.proto", "containerd/events/task.proto"];
 
-/// The package that this project defines. The server reads and writes it only through the Rust types.
-const OWN_PACKAGE: &str = "podsapi.";
-
 const POD_SCHEMA: &str = "k8s.io/api/core/v1/generated.proto";
 
 fn main() -> anyhow::Result<()> {
@@ -30,9 +23,9 @@ fn main() -> anyhow::Result<()> {
         println!("cargo::rerun-if-changed={schema}");
     }
     println!("cargo::rerun-if-changed=k8s.io");
-    let (mut schemas, dropped) = generate(SCHEMAS, "schemas.rs")?;
+    let mut schemas = generate(SCHEMAS, "schemas.rs")?;
     declare_pods(&mut schemas);
-    let (mut runtime_schemas, _) = generate(RUNTIME_SCHEMAS, "runtime_schemas.rs")?;
+    let mut runtime_schemas = generate(RUNTIME_SCHEMAS, "runtime_schemas.rs")?;
     for file in &mut runtime_schemas.file {
         file.source_code_info = None;
     }
@@ -44,7 +37,6 @@ fn main() -> anyhow::Result<()> {
         ("zero_is_kept.rs", format!("&{:?}", marked_fields(&schemas, "+keepZero"))),
         ("always_written.rs", format!("&{:?}", marked_fields(&schemas, "+alwaysWritten"))),
         ("nullable.rs", format!("&{:?}", marked_fields(&schemas, "+nullable"))),
-        ("not_in_struct.rs", format!("&{dropped:?}")),
         ("version.rs", format!("\"1.{}\"", minor.context("the schema of a pod names no version")?)),
     ] {
         std::fs::write(out.join(file), value).with_context(|| format!("writing {file}"))?;
@@ -92,96 +84,16 @@ fn declare_pods(schemas: &mut FileDescriptorSet) {
     }
 }
 
-/// Writes the code for these schemas to `file`. Returns their descriptors, and the fields that the code
-/// lacks.
-fn generate(schemas: &[&str], file: &str) -> anyhow::Result<(FileDescriptorSet, Vec<(String, String)>)> {
+/// Writes the code for these schemas to `file`. Returns their descriptors.
+fn generate(schemas: &[&str], file: &str) -> anyhow::Result<FileDescriptorSet> {
     let set = protox::compile(schemas, ["."]).with_context(|| format!("compiling {schemas:?}"))?;
-    let mut frozen = set.clone();
-    let mut released = ReleasedTypes::read();
-    for schema in &mut frozen.file {
-        let package = schema.package().to_owned();
-        released.freeze(&package, &mut schema.message_type, &mut schema.enum_type);
-    }
-    anyhow::ensure!(
-        released.own_dropped.is_empty(),
-        "the Rust types would lack {}, because a released type cannot grow; declare a new message instead, as \
-         docs/development.md shows under \"Extend a released type\"",
-        released.own_dropped.join(", ")
-    );
-    let mut builder = tonic_prost_build::configure();
-    // An attribute also applies to the nested types.
-    let is_nested = |name: &str| released.new.iter().any(|outer| name.starts_with(&format!("{outer}.")));
-    for name in released.new.iter().filter(|name| !is_nested(name)) {
-        builder = builder.type_attribute(format!(".{name}"), "#[non_exhaustive]");
-    }
-    builder
+    tonic_prost_build::configure()
         .bytes(".v1alpha1")
         .bytes(".podsapi")
         // Maps are sorted by key, so that equal messages have equal bytes.
         .btree_map(".")
         .include_file(file)
-        .compile_fds(frozen)
+        .compile_fds(set.clone())
         .with_context(|| format!("generating {file}"))?;
-    Ok((set, released.dropped))
-}
-
-/// Keeps the Rust types of a release as they are.
-struct ReleasedTypes {
-    /// By the full name of a type.
-    numbers: HashMap<&'static str, Vec<i32>>,
-    /// The message and the name of each field that was dropped.
-    dropped: Vec<(String, String)>,
-    /// The full names of the fields and values of [`OWN_PACKAGE`] that were dropped.
-    own_dropped: Vec<String>,
-    /// The full names of the types that were not released.
-    new: Vec<String>,
-}
-
-impl ReleasedTypes {
-    fn read() -> Self {
-        let lines = include_str!("released.txt").lines().filter(|line| !line.starts_with('#'));
-        let numbers = lines.filter_map(|line| {
-            let mut words = line.split(' ');
-            Some((words.next()?, words.filter_map(|number| number.parse().ok()).collect()))
-        });
-        Self { numbers: numbers.collect(), dropped: Vec::new(), own_dropped: Vec::new(), new: Vec::new() }
-    }
-
-    /// Drops the new fields and values of the released types in a package or a message. These must come last
-    /// in their type, because comments refer to the position of their field.
-    fn freeze(&mut self, parent: &str, messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto]) {
-        let full_name = |name: &str| format!("{parent}.{name}").trim_start_matches('.').to_owned();
-        for enumeration in enums {
-            if let Some(numbers) = self.numbers_of(&full_name(enumeration.name())) {
-                let new = enumeration.value.extract_if(.., |value| !numbers.contains(&value.number()));
-                let own = new.filter(|_| parent.starts_with(OWN_PACKAGE)).collect::<Vec<_>>();
-                self.own_dropped.extend(
-                    own.iter().map(|value| format!("{}.{}", full_name(enumeration.name()), value.name())),
-                );
-            }
-        }
-        for message in messages {
-            let name = message.name().to_owned();
-            if let Some(numbers) = self.numbers_of(&full_name(&name)) {
-                let new = message.field.extract_if(.., |field| !numbers.contains(&field.number()));
-                for field in new {
-                    self.own_dropped.extend(
-                        parent
-                            .starts_with(OWN_PACKAGE)
-                            .then(|| format!("{}.{}", full_name(&name), field.name())),
-                    );
-                    self.dropped.push((name.clone(), field.name().to_owned()));
-                }
-            }
-            self.freeze(&full_name(&name), &mut message.nested_type, &mut message.enum_type);
-        }
-    }
-
-    fn numbers_of(&mut self, name: &str) -> Option<Vec<i32>> {
-        let numbers = self.numbers.get(name).cloned();
-        if numbers.is_none() {
-            self.new.push(name.to_owned());
-        }
-        numbers
-    }
+    Ok(set)
 }

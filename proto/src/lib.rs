@@ -1,9 +1,10 @@
 //! Messages, clients and servers that are generated from the `.proto` files in this directory, and their
 //! descriptor set.
 //!
-//! Field masks, the conversion to JSON and server reflection use the descriptor set. It grows with
-//! Kubernetes. The structs keep the fields of Kubernetes 1.38, because a new field would break programs that
-//! construct them.
+//! Field masks, the conversion to JSON and server reflection use the descriptor set.
+//!
+//! The types follow their schema, so a later version can add fields and values. Construct a message with
+//! `..Default::default()`, and give a `match` on an enum an arm for other values.
 //!
 //! The default feature `server` enables tonic's server. Every item of this crate is available without it.
 
@@ -44,8 +45,6 @@ pub mod markers {
     pub static ALWAYS_WRITTEN: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/always_written.rs"));
     /// Those of them that are null if they are not set.
     pub static NULLABLE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/nullable.rs"));
-    /// Fields that only the descriptors have. Not sorted.
-    pub static NOT_IN_STRUCT: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/not_in_struct.rs"));
     /// The newest version whose fields the schema has, such as `1.38`.
     pub const KUBERNETES_VERSION: &str = include!(concat!(env!("OUT_DIR"), "/version.rs"));
 }

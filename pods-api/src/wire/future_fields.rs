@@ -34,7 +34,7 @@ fn search(schema: &'static MessageSchema, message: &[u8], found: &mut dyn FnMut(
     }
 }
 
-/// Returns an encoded PodStatus with those fields of `original` that its Rust type lacks, at every depth.
+/// Returns an encoded PodStatus with those fields of `original` that the schema lacks, at every depth.
 pub(crate) fn with_future_fields(status: &[u8], original: &[u8]) -> Vec<u8> {
     let schema = schema::pod().by_number(number::POD_STATUS).and_then(FieldSchema::message);
     merge(schema.expect("a pod has a status"), status, original)
@@ -43,7 +43,7 @@ pub(crate) fn with_future_fields(status: &[u8], original: &[u8]) -> Vec<u8> {
 fn merge(schema: &MessageSchema, message: &[u8], original: &[u8]) -> Vec<u8> {
     let mut merged = Vec::with_capacity(original.len());
     let mut future = valid_fields(original)
-        .filter(|field| schema.by_number(field.number).is_none_or(|known| !known.is_in_struct))
+        .filter(|field| schema.by_number(field.number).is_none())
         .peekable();
     for field in valid_fields(message) {
         while let Some(earlier) = future.next_if(|future| future.number < field.number) {

@@ -99,8 +99,6 @@ pub(crate) struct FieldSchema {
     pub(crate) is_inlined: bool,
     /// Whether a zero value is written; see [`pods_api_proto::markers::ZERO_IS_KEPT`].
     pub(crate) keeps_zero: bool,
-    /// Whether the Rust type of the message has this field. If not, decoding drops it.
-    pub(crate) is_in_struct: bool,
 }
 
 impl MessageSchema {

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use pods_api_proto::markers::{ALWAYS_WRITTEN, INLINED, NOT_IN_STRUCT, NULLABLE, ZERO_IS_KEPT};
+use pods_api_proto::markers::{ALWAYS_WRITTEN, INLINED, NULLABLE, ZERO_IS_KEPT};
 use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto};
@@ -69,7 +69,6 @@ fn read_field(
         },
         is_inlined,
         keeps_zero: ZERO_IS_KEPT.contains(&names),
-        is_in_struct: !NOT_IN_STRUCT.contains(&names),
     }
 }
 
