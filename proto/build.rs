@@ -11,6 +11,7 @@ const SCHEMAS: &[&str] = &[
     "pods/documented/api.proto",
     "podsapi/v1/node.proto",
     "podsapi/v1/containers.proto",
+    "podsapi/v1/metadata.proto",
 ];
 /// The services of container runtimes.
 const RUNTIME_SCHEMAS: &[&str] =
