@@ -49,9 +49,6 @@ enum Command {
     InstallSeccompProfile(cli::InstallSeccompProfile),
     #[command(flatten)]
     Client(Box<cli::Command>),
-    /// Copy the input, and add the pod and the container to each line that has a PID, a cgroup, an ID or a
-    /// pod IP
-    Annotate(cli::Annotate),
 }
 
 /// Runs the program with the arguments of this process. `commit` is the one that it reports.
@@ -76,7 +73,6 @@ pub fn run(commit: &'static str) -> ExitCode {
             app::standby(*args)
         }
         Command::InstallSeccompProfile(command) => command.run(),
-        Command::Annotate(command) => command.run(),
         Command::Client(command) => cli::run(*command, Program::command),
     }
 }

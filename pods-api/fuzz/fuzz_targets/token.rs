@@ -10,10 +10,11 @@ use pods_api::api::kubernetes::tokens::ServiceAccountToken;
 
 fuzz_target!(|data: &[u8]| {
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_500);
+    let read = |text: &str| ServiceAccountToken::read_at_any_time(text)?.check_times(now);
     if let Ok(text) = std::str::from_utf8(data) {
-        let _ = ServiceAccountToken::read(text, now);
+        let _ = read(text);
     }
     // The parts are encoded here, so that the input reaches the JSON parser.
     let parts: Vec<_> = data.split(|byte| *byte == 0).map(|part| URL_SAFE_NO_PAD.encode(part)).collect();
-    let _ = ServiceAccountToken::read(&parts.join("."), now);
+    let _ = read(&parts.join("."));
 });

@@ -8,7 +8,7 @@ use super::node::LocalNode;
 use super::sources::RunningSources;
 use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
-use crate::pod::{ArcCell, ByteMeter, NodeSetup, PodStore, Revision, StoreConfig, StoreThread};
+use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
 use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup};
 use crate::state::{RevisionMark, SaverWaker};
 use crate::util::lock;
@@ -51,12 +51,7 @@ impl Pipeline {
         let (timeline, recorder) = serves_kubernetes_api.then(|| PodTimeline::new(revisions.first())).unzip();
         let (saver, unsaved) = SaverWaker::new();
         let sinks = (publisher, (recorder, saver));
-        let setup = NodeSetup {
-            has_prober: config.outage_probes,
-            is_manifest_path_guessed: node.manifests.is_guessed,
-            pool: node.pool.clone(),
-        };
-        let (store, store_thread) = PodStore::spawn_with(&store_config, snapshots, meter, sinks, setup)
+        let (store, store_thread) = PodStore::spawn(&store_config, snapshots, meter, sinks)
             .map_err(AppError::start("the store thread"))?;
 
         // The sources read the kernel's view, and the kernel's thread sends hints to a source. So the view
@@ -130,6 +125,9 @@ fn store_config(config: &Config, node: &LocalNode, first_revision: Revision) -> 
         required: node.required_sources(config).into_iter().collect(),
         tombstones_kept_for: config.tombstone_ttl,
         static_uid_wait: if node.shows_static_uids(config) { STATIC_UID_WAIT } else { Duration::ZERO },
+        has_prober: config.outage_probes,
+        is_manifest_path_guessed: node.manifests.is_guessed,
+        pool: node.pool.clone(),
         ..StoreConfig::default()
     }
 }

@@ -16,8 +16,8 @@ use crate::state::BackgroundFile;
 
 const FILE: &str = "ruled-callers";
 
-/// Call this after the socket for a handover is bound. A socket that is newer than the file belongs to a
-/// release up to 0.2.0.
+/// Call this after the socket for a handover is bound. The standby of 0.10.0 closes its port for a moment if
+/// that socket is newer than the file.
 pub(super) fn save(config: &Config) {
     let Some(directory) = config.kubernetes_tls.as_ref().map(|tls| &tls.state_directory) else { return };
     if let Err(error) = write(directory, &config.policy) {
@@ -36,9 +36,9 @@ fn write(directory: &Path, policy: &Policy) -> io::Result<()> {
     File::open(directory.join(FILE))?.set_modified(SystemTime::now())
 }
 
-/// When a server has last saved its rules.
-pub(super) fn saved_at(directory: &Path) -> Option<SystemTime> {
-    directory.join(FILE).metadata().and_then(|file| file.modified()).ok()
+/// Whether a server has saved its rules.
+pub(super) fn exist(directory: &Path) -> bool {
+    directory.join(FILE).exists()
 }
 
 /// Returns the saved rules, followed by those of `own`.

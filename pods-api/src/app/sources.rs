@@ -174,12 +174,12 @@ fn start_container_runtime(
         // With `--require`, the user decides which sources the server waits for.
         max_start_delay: config.require.is_none().then_some(MAX_START_DELAY),
         exit_watcher: kernel.can_watch_exits().then(|| kernel.clone() as Arc<dyn WatchExits>),
+        former_socket: node.saved_pods.as_ref().and_then(|saved| saved.runtime_socket.clone()),
+        node: Some(NodeView { served: store.snapshots(), kernel: kernel.clone() }),
         ..RuntimeConfig::new(sockets.clone())
     };
-    let former_socket = node.saved_pods.as_ref().and_then(|saved| saved.runtime_socket.clone());
-    let view = NodeView { served: store.snapshots(), kernel: kernel.clone() };
-    let source = RuntimeSource::resume(runtime_config, former_socket, Some(view), to_store)
-        .map_err(AppError::start("the runtime thread"))?;
+    let source =
+        RuntimeSource::spawn(runtime_config, to_store).map_err(AppError::start("the runtime thread"))?;
     Ok(Some(source))
 }
 

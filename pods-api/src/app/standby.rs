@@ -109,7 +109,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
 
     let mut contact = contact::watch(access.clone().client(), &node.name);
     let mut standby = Standby { config, tls, unknown, node, access, takeover: None, failure: None };
-    let mut listeners = StandbyListeners::new(config, tls);
+    let mut listeners = StandbyListeners::new(tls);
     crate::util::scheduling::ask_for_short_slice();
     standby.serve_until(signal, &mut listeners, &mut contact, &status).await?;
 
@@ -222,7 +222,7 @@ impl Standby<'_> {
         accept_error: Option<io::Error>,
         status: &StandbyStatus,
     ) -> Instant {
-        let mut state = listeners.check(contact.has_reached).await;
+        let mut state = listeners.check(contact.has_reached);
         if let Some(error) = accept_error {
             state = StandbyState::Unable(format!("cannot accept connections: {error}"));
         }
@@ -260,8 +260,7 @@ impl Standby<'_> {
 
         let is_outdated =
             self.takeover.as_ref().is_some_and(|takeover| files.as_ref() != Ok(&takeover.files));
-        let is_server_back =
-            matches!(of_listeners, StandbyState::Waiting | StandbyState::BesideEarlierServer);
+        let is_server_back = of_listeners == StandbyState::Waiting;
         if is_outdated {
             self.end_takeover(Duration::ZERO);
         } else if is_server_back {
@@ -293,7 +292,7 @@ impl Standby<'_> {
         let policy = self.config.policy.clone();
         move || {
             // Unknown arguments are harmless if a server has saved its rules, because those still apply.
-            if !unknown.is_empty() && saved_rules::saved_at(&directory).is_none() {
+            if !unknown.is_empty() && !saved_rules::exist(&directory) {
                 return Err(format!(
                     "no server has saved its access rules, and the unknown arguments {unknown:?} can be misspelt rules; correct them"
                 ));

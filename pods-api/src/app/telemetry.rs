@@ -4,7 +4,6 @@
 //! line without control characters (`escape`).
 
 mod escape;
-mod former_targets;
 mod output;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -37,7 +36,7 @@ fn subscriber(
 ) -> impl Subscriber + Send + Sync {
     // The Kubernetes client logs every failed attempt as an error. The source logs each problem once, with
     // the fix.
-    let filter = format!("kube_client=off,panic=error,{}", former_targets::update(filter));
+    let filter = format!("kube_client=off,panic=error,{filter}");
     let filter: Targets = filter.parse().unwrap_or_else(|_| Targets::new());
     let layer = if json {
         fmt::layer().json().flatten_event(true).with_writer(move || EscapedJson(output.clone())).boxed()

@@ -34,7 +34,7 @@ pub struct Doctor {
     /// Only fail if the cluster has moved pods, and print this advice then. For the hooks of the chart
     #[arg(long, hide = true, value_name = "ADVICE")]
     refuse_moved_pods: Option<String>,
-    /// With --refuse-moved-pods, ignore the pods of this Helm release. Older images ignore the variable
+    /// With --refuse-moved-pods, ignore the pods of this Helm release
     #[arg(long, hide = true, env = "PODS_API_REMOVED_RELEASE", value_name = "NAMESPACE/NAME")]
     removed_release: Option<String>,
 }

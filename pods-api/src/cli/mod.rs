@@ -46,7 +46,6 @@ use clap::{Args, Subcommand};
 
 use crate::config::{EXIT_USAGE, socket_parser};
 use crate::util::causes::with_causes;
-pub use annotate::Annotate;
 pub use arguments::{advice_for_kubectl_command, advice_for_several_processes, arrange_arguments};
 pub use completion::complete;
 use error::ClientError;
@@ -75,6 +74,9 @@ pub enum Command {
         /// The shell to complete in
         shell: clap_complete::Shell,
     },
+    /// Copy the input, and add the pod and the container to each line that has a PID, a cgroup, an ID or a
+    /// pod IP
+    Annotate(annotate::Annotate),
     /// Ask the server in this container whether it lives or is ready, for the probes of Kubernetes
     #[command(hide = true)]
     Probe {
@@ -112,6 +114,7 @@ pub fn run(command: Command, program: impl FnOnce() -> clap::Command) -> ExitCod
         Command::Inject(inject) => inject.run(),
         Command::Version(version) => version.run(),
         Command::Completion { shell } => completion::print_script(&shell.to_string()),
+        Command::Annotate(annotate) => in_runtime(annotate.run()),
         Command::Probe { kind } => probe::run(kind),
         Command::Manual { directory } => manual::write(program(), &directory).map_err(ClientError::from),
     };

@@ -8,7 +8,7 @@ use super::output::{ReportFormat, print_note};
 use super::status::StatusAddress;
 use crate::service::ServerStatus;
 use crate::util::causes::with_causes;
-use crate::util::commit::{UNKNOWN_COMMIT, commit};
+use crate::util::commit::commit;
 
 /// The arguments of `version`.
 #[derive(Debug, Args)]
@@ -64,17 +64,6 @@ struct Build<'a> {
 
 impl<'a> Build<'a> {
     fn of_server(ServerStatus { version, commit, .. }: &'a ServerStatus) -> Self {
-        Self { version, commit: if commit.is_empty() { UNKNOWN_COMMIT } else { commit } }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commit_of_an_older_server_is_unknown() {
-        let status = serde_json::from_str(r#"{"version": "0.1.0", "checks": []}"#).unwrap();
-        assert_eq!(Build::of_server(&status).commit, "unknown");
+        Self { version, commit }
     }
 }

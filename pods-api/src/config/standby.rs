@@ -35,7 +35,6 @@ const USED: [&str; 16] = [
 /// The flags of `pods-api standby`.
 #[derive(Debug, Clone, Args)]
 #[command(mut_args = ignore_unused)]
-#[non_exhaustive]
 pub struct StandbyArgs {
     /// Address of the standby's /metrics, /status, /healthz and /readyz
     #[arg(long, env = "PODS_API_STANDBY_ADMIN", default_value = DEFAULT_STANDBY_ADMIN, value_name = "ADDRESS")]

@@ -121,10 +121,6 @@ impl TcpPort {
         if bound.ip() != self.address.ip() || !is_right_port {
             return Some(bound);
         }
-        if self.is_shared {
-            // Releases up to 0.2.0 do not set this. If it fails, the standby reports that it cannot listen.
-            let _ = SockRef::from(&socket).set_reuse_port(true);
-        }
         *self.lock() = Some(socket);
         None
     }

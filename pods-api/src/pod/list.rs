@@ -16,14 +16,16 @@ use crate::wire::Mask;
 
 /// The parts of one gRPC message.
 #[derive(Debug)]
-pub(crate) enum ListAnswer {
+pub enum ListAnswer {
+    /// All parts are encoded.
     Complete(Arc<[Bytes]>),
+    /// Some parts are encoded only when they are sent.
     Deferred(Box<DeferredList>),
 }
 
 /// Returns the parts in their order, and encodes some of them only then.
 #[derive(Debug)]
-pub(crate) struct DeferredList {
+pub struct DeferredList {
     parts: VecDeque<ListPart>,
     mask: Mask,
     unsent_bytes: usize,
@@ -120,6 +122,7 @@ impl<'a> ListBuilder<'a> {
     }
 }
 
+#[cfg(test)]
 impl ListAnswer {
     /// Encodes all parts at once.
     pub(crate) fn into_parts(self) -> Arc<[Bytes]> {

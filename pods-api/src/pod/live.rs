@@ -14,10 +14,10 @@ use bytes::Bytes;
 
 use super::container::ContainerRef;
 use super::id::{ContainerId, PodUid};
-use super::live_status::{LiveStatus, foreign_status};
 use super::outage::{Outage, Probing};
 use super::record::Record;
 use super::reported::{Base, BaseOrigin, is_running, status_of};
+use super::runtime_state::RuntimeState;
 use super::status::{PodEvidence, decide};
 use super::update::SourcePod;
 use super::writer::Now;
@@ -34,9 +34,9 @@ pub(super) struct LivePods {
     is_awaited: bool,
     /// Whether the runtime has had one of the sources' pods.
     is_confirmed: bool,
-    statuses: HashMap<PodUid, Arc<dyn LiveStatus>>,
+    statuses: HashMap<PodUid, Arc<RuntimeState>>,
     /// The state of every other pod. `None` until the runtime has been read completely.
-    absent: Option<Arc<dyn LiveStatus>>,
+    absent: Option<Arc<RuntimeState>>,
     /// The last status that the kubelet reported for each pod.
     reported: HashMap<PodUid, Base>,
     /// The encoded pods that clients got before a restart. `None` once the server is ready: until then, no
@@ -77,7 +77,7 @@ struct DecisionInputs {
 
 /// Each update of the runtime is a new allocation.
 #[derive(Debug)]
-struct SameAllocation(Arc<dyn LiveStatus>);
+struct SameAllocation(Arc<RuntimeState>);
 
 impl PartialEq for SameAllocation {
     fn eq(&self, other: &Self) -> bool {
@@ -106,20 +106,20 @@ impl LivePods {
         if self.is_confirmed {
             return false;
         }
-        let is_present = |live: &Arc<dyn LiveStatus>| live.is_running() || !live.containers().is_empty();
+        let is_present = |live: &Arc<RuntimeState>| live.is_running() || !live.containers().is_empty();
         self.is_confirmed = pods.any(|pod| self.statuses.get(&pod.uid).is_some_and(is_present));
         self.is_confirmed
     }
 
     /// Updates the state of some pods. Returns their UIDs.
-    pub(super) fn update(&mut self, pods: Vec<(PodUid, Arc<dyn LiveStatus>)>) -> Vec<PodUid> {
+    pub(super) fn update(&mut self, pods: Vec<(PodUid, Arc<RuntimeState>)>) -> Vec<PodUid> {
         let uids: Vec<_> = pods.iter().map(|(uid, _)| uid.clone()).collect();
         self.statuses.extend(pods);
         uids
     }
 
     /// Replaces the state of all pods. `absent` is the state of those that are not in `pods`.
-    pub(super) fn replace(&mut self, pods: Vec<(PodUid, Arc<dyn LiveStatus>)>, absent: Arc<dyn LiveStatus>) {
+    pub(super) fn replace(&mut self, pods: Vec<(PodUid, Arc<RuntimeState>)>, absent: Arc<RuntimeState>) {
         self.statuses = pods.into_iter().collect();
         self.absent = Some(absent);
         self.is_awaited = false;
@@ -229,11 +229,9 @@ impl LivePods {
         let base = self.reported.get(&pod.uid);
 
         // Get the pod's state in the container runtime. `live` is `None` until the runtime has been read.
-        // `state` is also `None` for a `LiveStatus` from outside this crate, and `runtime` also if every read
-        // of this pod has failed.
+        // `runtime` is also `None` if every read of this pod has failed.
         let live = self.status(&pod.uid).cloned();
-        let state = live.as_ref().and_then(|live| live.runtime_state());
-        let runtime = state.and_then(|state| state.evidence());
+        let runtime = live.as_ref().and_then(|live| live.evidence());
 
         // `shown` is the encoded Pod that clients got last. Until this server is ready, they got it from the
         // process before, which has saved it.
@@ -258,7 +256,7 @@ impl LivePods {
 
         // Skip the decision if its inputs are those of the last one, and the pod differs at most in labels
         // and annotations. The served status is then still right.
-        let has_same_evidence = is_report_unchanged && state.is_some() && last_inputs == Some(&inputs);
+        let has_same_evidence = is_report_unchanged && live.is_some() && last_inputs == Some(&inputs);
         if has_same_evidence
             && let Some(served) = served
             && let Some(status) = status_if_relabelled(served, &pod.pod)
@@ -282,17 +280,11 @@ impl LivePods {
             node_addresses: &inputs.node_addresses,
             now,
         };
-        // A `LiveStatus` from outside this crate derives the status itself.
-        if let Some(live) = &live
-            && let Some(status) = foreign_status(&**live, &evidence)
-        {
-            return pod.with_status(&status);
-        }
         let decision = decide(&evidence);
 
         // Act on the decision, and remember what it was made from.
-        if let Some(state) = state {
-            state.notify(&pod.pod, &decision);
+        if let Some(live) = &live {
+            live.notify(&pod.pod, &decision);
         }
         self.set_dispute(&pod.uid, decision.dispute, now.instant);
         self.outage.follow(&pod.uid, inputs.probing.as_deref(), decision.probes);
@@ -342,7 +334,7 @@ impl LivePods {
         self.statuses.get(uid).map(|status| status.last_exits()).unwrap_or_default()
     }
 
-    fn status(&self, uid: &PodUid) -> Option<&Arc<dyn LiveStatus>> {
+    fn status(&self, uid: &PodUid) -> Option<&Arc<RuntimeState>> {
         self.statuses.get(uid).or(self.absent.as_ref())
     }
 }

@@ -20,7 +20,7 @@ use crate::util::lock;
 /// The buffers that are in use. The sources' threads add to it, and the store's thread reads it. Each locks
 /// it for one pod at a time. Workers never do.
 #[derive(Debug, Default)]
-pub(crate) struct PodPool(Mutex<Buffers>);
+pub struct PodPool(Mutex<Buffers>);
 
 /// The key is the UID and the length of the pod. Most versions of a pod differ in length, so the key needs no
 /// hash of its bytes.

@@ -84,23 +84,7 @@ impl Heads {
 }
 
 impl Record {
-    /// Creates the record of a source's pod. `live` are its containers and sandboxes in the runtime, and
-    /// `old` is the record that this one replaces.
-    ///
-    /// # Errors
-    /// The encoded pod is malformed.
-    pub fn new(
-        pod: &SourcePod,
-        live: &[ContainerRef],
-        old: Option<&Self>,
-        revision: Revision,
-        meter: &ByteMeter,
-    ) -> Result<Self, DecodeError> {
-        Self::with_buffer(encode_buffer(&pod.pod).into(), pod, live, old, revision, meter)
-    }
-
-    /// Creates a record like [`Record::new`], from a `buffer` that [`encode_buffer`] has returned for the
-    /// pod.
+    /// Creates the record of a source's pod, from a `buffer` that [`encode_buffer`] has returned for it.
     ///
     /// The buffer has three message heads, for ADDED, MODIFIED and GetPod, and then the encoded Pod. `live`
     /// are the pod's containers and sandboxes in the runtime, and `old` is the record that this one replaces.
@@ -340,7 +324,7 @@ mod tests {
     use pods_api_proto::v1alpha1::{EventType, GetPodResponse, ListPodsResponse, WatchPodsEvent};
 
     use super::*;
-    use crate::pod::testing::{PodSketch, decode_message, record_of};
+    use crate::pod::testing::{PodSketch, decode_message, new_record, record_of};
 
     #[test]
     fn every_answer_is_a_slice_of_one_buffer() {
@@ -373,7 +357,7 @@ mod tests {
     fn further_containers_neither_copy_a_pod_nor_count_it_again() {
         let meter = ByteMeter::default();
         let source = PodSketch::new("u-1").source_pod();
-        let mut record = Arc::new(Record::new(&source, &[], None, Revision(1), &meter).unwrap());
+        let mut record = Arc::new(new_record(&source, &[], Revision(1), &meter));
         let address = record.pod_bytes().as_ptr();
         for _ in 0..3 {
             let next = Arc::new(record.with_containers(&[]));
@@ -387,8 +371,7 @@ mod tests {
     #[test]
     fn meter_counts_records_while_they_live() {
         let meter = ByteMeter::default();
-        let record =
-            Record::new(&PodSketch::new("u-1").source_pod(), &[], None, Revision(1), &meter).unwrap();
+        let record = new_record(&PodSketch::new("u-1").source_pod(), &[], Revision(1), &meter);
         assert_eq!(meter.bytes(), record.held_bytes());
         drop(record);
         assert_eq!(meter.bytes(), 0);

@@ -2,9 +2,16 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::SystemTime;
 
-use super::live_status::LiveStatus;
-use super::status::{RuntimeFacts, RuntimePod, StatusDecision};
+use pods_api_proto::k8s::io::api::core::v1;
+use prost::Message as _;
+
+use super::container::ContainerRef;
+use super::id::ContainerId;
+use super::kubelet_identity::KubeletIdentity;
+use super::reported::{ReportedStatus, status_of};
+use super::status::{RuntimeFacts, RuntimePod, StatusDecision, runs_unknown_container};
 
 /// Learns of each decision for which the runtime had a state. Runs on the store's thread, and must not block.
 pub(crate) trait DecisionSink: Debug + Send + Sync {
@@ -19,7 +26,7 @@ pub(crate) struct RuntimeLink {
     pub decisions: Arc<dyn DecisionSink>,
 }
 
-/// The sandboxes and containers of one pod. Only this crate creates and reads it.
+/// The sandboxes and containers of one pod.
 #[derive(Debug)]
 pub struct RuntimeState {
     /// `None` if every read of the pod has failed. It then counts as running, so that it is not removed.
@@ -29,12 +36,48 @@ pub struct RuntimeState {
 
 impl RuntimeLink {
     /// Wraps the state of a pod for an update.
-    pub(crate) fn wrap(self: &Arc<Self>, pod: Option<RuntimePod>) -> Arc<dyn LiveStatus> {
+    pub(crate) fn wrap(self: &Arc<Self>, pod: Option<RuntimePod>) -> Arc<RuntimeState> {
         Arc::new(RuntimeState { pod, link: self.clone() })
     }
 }
 
 impl RuntimeState {
+    /// Whether a sandbox or container of the pod may still run. The pod is served until none does.
+    pub(crate) fn is_running(&self) -> bool {
+        self.pod.as_ref().is_none_or(RuntimePod::is_running)
+    }
+
+    /// Whether the kubelet's status is newer than this state, and has a running container that this state
+    /// lacks.
+    pub(crate) fn has_missed_start(&self, reported: &ReportedStatus) -> bool {
+        let Some(pod) = &self.pod else { return false };
+        if reported.received <= pod.listed_at() {
+            return false;
+        }
+        let status = status_of(&reported.pod).and_then(|status| v1::PodStatus::decode(status).ok());
+        status.is_some_and(|status| runs_unknown_container(&status, pod))
+    }
+
+    /// The pod's containers and sandboxes in the runtime.
+    pub(crate) fn containers(&self) -> Vec<ContainerRef> {
+        let Some(pod) = &self.pod else { return Vec::new() };
+        let sandboxes =
+            pod.sandboxes().iter().map(|it| ContainerRef { id: it.id.as_str().into(), name: None });
+        let containers = pod.containers().iter();
+        let containers = containers.map(|it| ContainerRef { id: it.id.clone(), name: Some(it.name.clone()) });
+        sandboxes.chain(containers).collect()
+    }
+
+    /// The last exit of each container of the spec, with its time.
+    pub(crate) fn last_exits(&self) -> Vec<(&ContainerId, SystemTime)> {
+        self.pod.as_ref().map(RuntimePod::last_exits).unwrap_or_default()
+    }
+
+    /// The identity that the kubelet gave to a static pod.
+    pub(crate) fn kubelet_identity(&self) -> Option<&KubeletIdentity> {
+        self.pod.as_ref()?.sandboxes().first()?.kubelet_identity.as_deref()
+    }
+
     pub(super) fn evidence(&self) -> Option<(&RuntimePod, &RuntimeFacts)> {
         Some((self.pod.as_ref()?, &self.link.facts))
     }

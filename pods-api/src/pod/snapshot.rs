@@ -32,7 +32,7 @@ pub struct Snapshot {
     /// The pods that have got a container or sandbox since the previous snapshot, without a change of their
     /// status.
     pub(crate) reindexed: Vec<PodUid>,
-    /// See [`Snapshot::list_message`].
+    /// See [`Snapshot::list`].
     lists: MaskCache<Arc<[Bytes]>>,
 }
 
@@ -107,18 +107,8 @@ impl Snapshot {
 
     /// The answer to ListPods with all pods and the fields in `mask`, as the parts of one gRPC message. The
     /// first caller encodes it, and all others share it. After a change, only the chunk with the changed pod
-    /// is encoded again.
-    pub fn list_message(&self, mask: &Mask) -> Arc<[Bytes]> {
-        self.list(mask).into_parts()
-    }
-
-    /// Like [`Snapshot::list_message`], with the selected pods only. Encoded for each caller.
-    pub fn selected_list_message(&self, selector: &Selector, mask: &Mask) -> Arc<[Bytes]> {
-        self.selected_list(selector, mask).into_parts()
-    }
-
-    /// Like [`Snapshot::list_message`], but leaves parts for later if the budget of the caches has no room.
-    pub(crate) fn list(&self, mask: &Mask) -> ListAnswer {
+    /// is encoded again. Leaves parts for later if the budget of the caches has no room.
+    pub fn list(&self, mask: &Mask) -> ListAnswer {
         if let Some(parts) = self.lists.get(mask) {
             return ListAnswer::Complete(parts);
         }
@@ -145,7 +135,7 @@ impl Snapshot {
         answer
     }
 
-    /// The same for [`Snapshot::selected_list_message`].
+    /// Like [`Snapshot::list`], with the selected pods only. Encoded for each caller.
     pub(crate) fn selected_list(&self, selector: &Selector, mask: &Mask) -> ListAnswer {
         let mut list = ListBuilder::new(mask);
         let mut selected = Vec::new();
@@ -293,30 +283,30 @@ mod tests {
     fn list_is_every_pod_in_uid_order_in_few_parts() {
         // 3 MB in chunks of 128 to 256 kB.
         let snapshot = snapshot(500, 6_000);
-        let [first, list] = [(); 2].map(|()| snapshot.list_message(&Mask::All));
+        let [first, list] = [(); 2].map(|()| snapshot.list(&Mask::All).into_parts());
         assert!(first.concat() == list.concat());
         assert!(list.len() < 30, "{}", list.len());
         let response: ListPodsResponse = decode_message(&list.concat());
         let pods: Vec<_> = snapshot.iter().map(|record| record.pod()).collect();
         assert_eq!(response.pods, pods);
-        assert!(Arc::ptr_eq(&list, &snapshot.list_message(&Mask::All)), "the next caller gets no copy");
+        assert!(Arc::ptr_eq(&list, &snapshot.list(&Mask::All).into_parts()), "the next caller gets no copy");
     }
 
     #[test]
     fn pages_stay_while_clients_list_and_are_evicted_afterwards() {
         let snapshot = snapshot(10, 6_000);
-        assert_eq!(snapshot.list_message(&Mask::All).len(), 11, "one list writes no pages");
-        let first = snapshot.list_message(&Mask::All);
+        assert_eq!(snapshot.list(&Mask::All).into_parts().len(), 11, "one list writes no pages");
+        let first = snapshot.list(&Mask::All).into_parts();
         for _ in 0..3 {
             (1..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
-            assert!(Arc::ptr_eq(&first, &snapshot.list_message(&Mask::All)));
+            assert!(Arc::ptr_eq(&first, &snapshot.list(&Mask::All).into_parts()));
         }
         let mut of_chunk = ListBuilder::new(&Mask::All);
         snapshot.table.chunks().next().unwrap().add_to(&mut of_chunk);
         assert_eq!(of_chunk.finish().into_parts()[1].as_ptr(), first[1].as_ptr());
         (0..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
-        assert_eq!(snapshot.list_message(&Mask::All).len(), 11);
-        assert_ne!(snapshot.list_message(&Mask::All)[1].as_ptr(), first[1].as_ptr());
+        assert_eq!(snapshot.list(&Mask::All).into_parts().len(), 11);
+        assert_ne!(snapshot.list(&Mask::All).into_parts()[1].as_ptr(), first[1].as_ptr());
     }
 
     #[test]
@@ -352,14 +342,14 @@ mod tests {
         for mask in [Mask::All, Mask::parse("metadata,spec").unwrap(), Mask::parse("metadata.name").unwrap()]
         {
             budget.set_limit(usize::MAX);
-            let expected = snapshot(300, 6_000).list_message(&mask).concat();
+            let expected = snapshot(300, 6_000).list(&mask).into_parts().concat();
             for limit in [0, 2_000, 700_000] {
                 budget.set_limit(limit);
                 let snapshot = snapshot(300, 6_000);
                 for _ in 0..3 {
-                    assert!(snapshot.list_message(&mask).concat() == expected, "{limit}");
+                    assert!(snapshot.list(&mask).into_parts().concat() == expected, "{limit}");
                     assert!(
-                        snapshot.selected_list_message(&everything, &mask).concat() == expected,
+                        snapshot.selected_list(&everything, &mask).into_parts().concat() == expected,
                         "{limit}"
                     );
                     assert!(budget.used_bytes() <= limit);
@@ -385,7 +375,7 @@ mod tests {
 
     #[test]
     fn empty_list_is_an_empty_message() {
-        let list = Snapshot::default().list_message(&Mask::All);
+        let list = Snapshot::default().list(&Mask::All).into_parts();
         assert_eq!(list.concat(), [0; 5]);
     }
 

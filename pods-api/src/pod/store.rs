@@ -4,7 +4,6 @@
 //! Updates that arrive during a publication are published together afterwards, so a burst of updates causes
 //! few publications.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -42,6 +41,13 @@ pub struct StoreConfig {
     pub queue: usize,
     /// The revision before the first change. Greater than all that earlier processes used.
     pub first_revision: Revision,
+    /// Whether a thread runs the probes in an outage.
+    pub has_prober: bool,
+    /// Whether the kubelet may not read the manifests that this server reads. Each manifest then needs proof
+    /// that the kubelet has its pod.
+    pub is_manifest_path_guessed: bool,
+    /// The pool that the sources use.
+    pub pool: Arc<PodPool>,
 }
 
 impl Default for StoreConfig {
@@ -52,19 +58,11 @@ impl Default for StoreConfig {
             static_uid_wait: Duration::ZERO,
             queue: 256,
             first_revision: Revision::default(),
+            has_prober: false,
+            is_manifest_path_guessed: false,
+            pool: Arc::default(),
         }
     }
-}
-
-/// More configuration. [`StoreConfig`] is a released type, so it cannot get these fields.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct NodeSetup {
-    /// Whether a thread runs the probes in an outage.
-    pub(crate) has_prober: bool,
-    /// Whether the kubelet may not read the manifests that this server reads.
-    pub(crate) is_manifest_path_guessed: bool,
-    /// The pool that the sources use.
-    pub(crate) pool: Arc<PodPool>,
 }
 
 /// The handle of the store. Cheap to clone.
@@ -76,16 +74,15 @@ pub struct PodStore {
     pub(crate) api_server_activity: Arc<ApiServerActivity>,
     updates: Sender<Update>,
     /// The `readiness` thread runs the probes in `outage`, and sends each run to `probe_runs`. It waits if
-    /// that is full. Wrapped, because this handle is unwind safe in the releases, and a report is only ever
-    /// replaced as a whole.
-    outage: Arc<AssertUnwindSafe<watch::Receiver<OutageReport>>>,
+    /// that is full.
+    outage: watch::Receiver<OutageReport>,
     pub(crate) probe_runs: Sender<ProbeRun>,
     /// The `apiserver` thread sends each reading of the Node's condition. It waits if this is full.
     pub(crate) node_readings: Sender<NodeReadiness>,
     tombstones_kept_for: Duration,
 }
 
-/// What the store's thread receives. [`Update`] is a released type, so the others cannot be its variants.
+/// What the store's thread receives. In one queue, the outcome of a probe would wait behind a burst of pods.
 pub(crate) struct StoreQueues {
     updates: Receiver<Update>,
     probe_runs: Receiver<ProbeRun>,
@@ -104,26 +101,7 @@ impl PodStore {
         meter: ByteMeter,
         sink: impl EventSink,
     ) -> io::Result<(Self, StoreThread)> {
-        Self::spawn_with(config, snapshot, meter, sink, NodeSetup::default())
-    }
-
-    /// Starts the store's thread like [`PodStore::spawn`], with the additional settings in `setup`. Returns
-    /// the handle for readers and sources, and the handle that stops the thread.
-    pub(crate) fn spawn_with(
-        config: &StoreConfig,
-        snapshot: Arc<ArcCell<Snapshot>>,
-        meter: ByteMeter,
-        sink: impl EventSink,
-        setup: NodeSetup,
-    ) -> io::Result<(Self, StoreThread)> {
-        let (store, mut writer, queue) = Self::without_thread(config, snapshot, meter, sink);
-        if setup.has_prober {
-            writer.expect_probes();
-        }
-        if setup.is_manifest_path_guessed {
-            writer.doubt_manifests();
-        }
-        writer.pool = setup.pool;
+        let (store, writer, queue) = Self::without_thread(config, snapshot, meter, sink);
 
         // Nothing is sent on this channel. The thread ends when `stop` is dropped.
         let (stop, stopped) = channel::bounded(0);
@@ -132,7 +110,7 @@ impl PodStore {
     }
 
     /// Creates the store's handle, its writer, and the receiving ends of its queues, but starts no thread.
-    /// The caller runs the writer: [`PodStore::spawn_with`] does so on a new thread, and tests call it
+    /// The caller runs the writer: [`PodStore::spawn`] does so on a new thread, and tests call it
     /// directly.
     pub(crate) fn without_thread<S: EventSink>(
         config: &StoreConfig,
@@ -153,7 +131,7 @@ impl PodStore {
             stats: writer.stats.clone(),
             api_server_activity: writer.api_server_activity.clone(),
             updates,
-            outage: Arc::new(AssertUnwindSafe(writer.outage_reports())),
+            outage: writer.outage_reports(),
             probe_runs,
             node_readings,
             tombstones_kept_for: config.tombstones_kept_for,

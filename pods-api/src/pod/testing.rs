@@ -199,16 +199,28 @@ impl PodSketch {
 /// The record of a pod without containers in the runtime.
 #[cfg(test)]
 pub(crate) fn record_of(pod: &SourcePod, revision: u64) -> Arc<Record> {
-    Arc::new(Record::new(pod, &[], None, Revision(revision), &ByteMeter::default()).unwrap())
+    Arc::new(new_record(pod, &[], Revision(revision), &ByteMeter::default()))
+}
+
+/// The first record of a pod. `live` are its containers and sandboxes in the runtime.
+#[cfg(test)]
+pub(super) fn new_record(
+    pod: &SourcePod,
+    live: &[ContainerRef],
+    revision: Revision,
+    meter: &ByteMeter,
+) -> Record {
+    let buffer = super::record::encode_buffer(&pod.pod).into();
+    Record::with_buffer(buffer, pod, live, None, revision, meter).unwrap()
 }
 
 /// A snapshot of one pod, whose sandbox is in the runtime.
 #[cfg(test)]
 pub(crate) fn snapshot_with_sandbox(pod: &PodSketch, id: &str) -> Snapshot {
     let sandbox = ContainerRef { id: id.into(), name: None };
-    let record = Record::new(&pod.source_pod(), &[sandbox], None, Revision(1), &ByteMeter::default());
+    let record = new_record(&pod.source_pod(), &[sandbox], Revision(1), &ByteMeter::default());
     let mut table = PodTable::default();
-    table.insert(&Arc::new(record.unwrap()));
+    table.insert(&Arc::new(record));
     Snapshot::new(Revision(1), table, Tombstones::default())
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::id::{Namespace, PodName, PodUid};
-use super::live_status::LiveStatus;
 use super::reported::status_of;
+use super::runtime_state::RuntimeState;
 use crate::wire::{PodEdit, canonical_pod};
 
 /// A configured origin of pods. Its text is the name used by `--sources`, `--require`, `/readyz` and metrics.
@@ -124,14 +124,14 @@ pub enum Update {
     /// The state of some pods in the container runtime.
     Live {
         /// The pods that have changed.
-        pods: Vec<(PodUid, Arc<dyn LiveStatus>)>,
+        pods: Vec<(PodUid, Arc<RuntimeState>)>,
     },
     /// The state of all pods in the container runtime. The first such update makes the source `cri` ready.
     LiveSet {
         /// All pods that the runtime has, also those that no source has reported.
-        pods: Vec<(PodUid, Arc<dyn LiveStatus>)>,
+        pods: Vec<(PodUid, Arc<RuntimeState>)>,
         /// The state of every other pod, until an update contains it.
-        absent: Arc<dyn LiveStatus>,
+        absent: Arc<RuntimeState>,
     },
     /// The node's own addresses, in the order of its Node object.
     NodeAddresses(Vec<IpAddr>),

@@ -118,12 +118,16 @@ impl<S: EventSink> StoreWriter<S> {
         published.store(Arc::new(Snapshot::new(revision, PodTable::default(), Tombstones::default())));
         let mut sources = SourcePods::default();
         sources.has_cluster = config.required.contains(&SourceId::ApiServer);
+        let mut static_pods = StaticPods::new(config.static_uid_wait);
+        static_pods.is_path_guessed = config.is_manifest_path_guessed;
+        let mut live = LivePods::new(config.required.contains(&SourceId::Cri));
+        live.outage.has_prober = config.has_prober;
         Self {
             started: Instant::now(),
             api_server_activity: sources.api_server_activity.clone(),
             sources,
-            static_pods: StaticPods::new(config.static_uid_wait),
-            live: LivePods::new(config.required.contains(&SourceId::Cri)),
+            static_pods,
+            live,
             table: PodTable::default(),
             namesakes: 0,
             tombstones: Tombstones::default(),
@@ -136,7 +140,7 @@ impl<S: EventSink> StoreWriter<S> {
             published,
             readiness: Arc::new(Readiness::new(&config.required)),
             stats: Arc::default(),
-            pool: Arc::default(),
+            pool: config.pool.clone(),
             meter,
             sink,
         }
@@ -206,16 +210,6 @@ impl<S: EventSink> StoreWriter<S> {
             self.update_table(self.all_pods(), now);
         }
         self.apply([], now);
-    }
-
-    /// Says that a thread runs the probes. Only then can they replace the node controller's mark.
-    pub(crate) fn expect_probes(&mut self) {
-        self.live.outage.has_prober = true;
-    }
-
-    /// Says that the kubelet may not read the manifests. Each then needs proof that the kubelet has its pod.
-    pub(crate) fn doubt_manifests(&mut self) {
-        self.static_pods.is_path_guessed = true;
     }
 
     /// The probes to run, and what they achieve.

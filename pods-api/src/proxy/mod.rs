@@ -22,7 +22,6 @@ mod event_start;
 mod events;
 mod forward;
 mod freshness;
-#[doc(hidden)]
 pub mod fuzzing;
 mod host_aliases;
 mod mode;

@@ -7,8 +7,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::task::Waker;
 
-use bytes::Bytes;
-
 use super::admission::Service;
 use super::caller::Caller;
 use super::refusal::Refusal;
@@ -148,13 +146,8 @@ impl VisiblePods<'_> {
         record.ok_or_else(|| Refusal::NotFound(format!("pod with UID {uid} not found")))
     }
 
-    /// Returns the selected pods, sorted by UID, as the parts of one gRPC message.
-    #[must_use]
-    pub fn list_message(&self, selection: &Selection, fields: &VisibleFields) -> Arc<[Bytes]> {
-        self.list(selection, fields).into_parts()
-    }
-
-    /// The same, but leaves parts for later if the budget of the caches has no room.
+    /// Returns the selected pods, sorted by UID, as the parts of one gRPC message. Leaves parts for later if
+    /// the budget of the caches has no room.
     pub(crate) fn list(&self, selection: &Selection, fields: &VisibleFields) -> ListAnswer {
         match &selection.0 {
             None => self.snapshot.list(fields),

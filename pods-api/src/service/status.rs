@@ -20,8 +20,7 @@ pub trait ReportStatus: Send + Sync {
 pub struct ServerStatus {
     /// The version of pods-api.
     pub version: String,
-    /// The commit that the server was built from. Empty in version 0.1.0.
-    #[serde(default)]
+    /// The commit that the server was built from.
     pub commit: String,
     /// The state of each part of the server.
     pub checks: Vec<ReadinessCheck>,

@@ -3,14 +3,14 @@
 
 use std::sync::OnceLock;
 
-/// Stands for the commit of a build without git, and of a server that does not report one.
-pub(crate) const UNKNOWN_COMMIT: &str = "unknown";
+/// Stands for the commit of a build without git.
+const UNKNOWN_COMMIT: &str = "unknown";
 
 /// Set by `main` before other threads start.
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
 /// Sets the commit that the program reports. An empty one is unknown. Only the first call has an effect.
-pub fn set_commit(commit: &'static str) {
+pub(crate) fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }
 

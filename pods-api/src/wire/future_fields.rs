@@ -42,9 +42,8 @@ pub(crate) fn with_future_fields(status: &[u8], original: &[u8]) -> Vec<u8> {
 
 fn merge(schema: &MessageSchema, message: &[u8], original: &[u8]) -> Vec<u8> {
     let mut merged = Vec::with_capacity(original.len());
-    let mut future = valid_fields(original)
-        .filter(|field| schema.by_number(field.number).is_none())
-        .peekable();
+    let mut future =
+        valid_fields(original).filter(|field| schema.by_number(field.number).is_none()).peekable();
     for field in valid_fields(message) {
         while let Some(earlier) = future.next_if(|future| future.number < field.number) {
             merged.extend(earlier.raw);

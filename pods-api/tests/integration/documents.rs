@@ -32,11 +32,10 @@ fn production_files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the other modules of the library that a file uses, each with the line. Ignores what is at the end:
-/// unit tests, and the one re-export that keeps a path of a release.
+/// Returns the other modules of the library that a file uses, each with the line. Ignores the unit tests at
+/// its end.
 fn imports(source: &str) -> Vec<(usize, &str)> {
     let (source, _) = source.split_once("\n#[cfg(test)]\nmod tests {").unwrap_or((source, ""));
-    let source = source.strip_suffix("pub use crate::proxy::fuzzing;\n").unwrap_or(source);
     let lines = source.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//"));
     lines
         .flat_map(|(index, line)| line.split("crate::").skip(1).map(move |path| (index + 1, path)))
@@ -50,7 +49,7 @@ fn modules_import_only_modules_of_lower_layers() {
     let layers: HashMap<&str, usize> = library
         .lines()
         .filter_map(|line| {
-            let (layer, rest) = line.strip_prefix("//! | ")?.split_once(" | [`")?;
+            let (layer, rest) = line.strip_prefix("//! | ")?.split_once(" | `")?;
             Some((rest.split_once('`')?.0, layer.parse().unwrap()))
         })
         .collect();

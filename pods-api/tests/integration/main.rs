@@ -12,7 +12,6 @@ mod commit;
 mod containers;
 mod credentials;
 mod documents;
-mod former_paths;
 mod full;
 mod get;
 mod handover;

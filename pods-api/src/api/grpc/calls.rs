@@ -323,7 +323,7 @@ impl Calls {
             CallState::Request(request) => counters.count(request.api, request.method, code),
             CallState::List(list) => counters.count_timed(list.api, Method::List, code, list.received_at),
             CallState::Watch(watch) => counters.count(watch.api, Method::Watch, code),
-            CallState::Containers(_) => counters.count(Api::Node, Method::Watch, code),
+            CallState::Containers(_) => counters.count(Api::Node, Method::WatchContainers, code),
             // Calls of health and reflection have no method, and are not counted.
             CallState::Tower(call) => {
                 if let Some(method) = call.method {

@@ -30,8 +30,10 @@ pub enum Method {
     List,
     /// GetPod.
     Get,
-    /// WatchPods, or with [`Api::Node`] a watch of containers.
+    /// WatchPods.
     Watch,
+    /// podsapi.v1.Containers Watch.
+    WatchContainers,
     /// podsapi.v1 Lookup.
     Lookup,
     /// podsapi.v1 WhoAmI.
@@ -59,8 +61,16 @@ impl Api {
 
 impl Method {
     /// Every method.
-    pub const ALL: [Self; 7] =
-        [Self::List, Self::Get, Self::Watch, Self::Lookup, Self::WhoAmI, Self::Watchers, Self::Status];
+    pub const ALL: [Self; 8] = [
+        Self::List,
+        Self::Get,
+        Self::Watch,
+        Self::WatchContainers,
+        Self::Lookup,
+        Self::WhoAmI,
+        Self::Watchers,
+        Self::Status,
+    ];
 
     /// The method of podsapi.v1.Node with this name.
     pub(super) fn of_node(name: &[u8]) -> Option<Self> {
@@ -69,11 +79,15 @@ impl Method {
             .find(|method| method.as_str().as_bytes() == name)
     }
 
+    pub(super) fn is_watch(self) -> bool {
+        matches!(self, Self::Watch | Self::WatchContainers)
+    }
+
     pub(super) fn call_kind(self) -> CallKind {
         match self {
             Self::List => CallKind::List,
             Self::Get => CallKind::Get,
-            Self::Watch => CallKind::Watch,
+            Self::Watch | Self::WatchContainers => CallKind::Watch,
             Self::Lookup => CallKind::Lookup,
             Self::WhoAmI => CallKind::Other,
             Self::Watchers => CallKind::Watchers,
@@ -88,6 +102,7 @@ impl Method {
             Self::List => "ListPods",
             Self::Get => "GetPod",
             Self::Watch => "WatchPods",
+            Self::WatchContainers => "WatchContainers",
             Self::Lookup => "Lookup",
             Self::WhoAmI => "WhoAmI",
             Self::Watchers => "Watchers",
@@ -116,7 +131,7 @@ impl RequestCounters {
     /// watch.
     pub(super) fn count_timed(&self, api: Api, method: Method, code: Code, received_at: Instant) {
         self.count(api, method, code);
-        if code != Code::PermissionDenied && method != Method::Watch {
+        if code != Code::PermissionDenied && !method.is_watch() {
             self.durations[method as usize].record(received_at.elapsed());
         }
     }

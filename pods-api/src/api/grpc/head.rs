@@ -189,9 +189,8 @@ fn route(path: &[u8]) -> Result<Route, Status> {
     match (api, method) {
         (Api::V1alpha1 | Api::Documented, b"ListPods") => Ok(Route::Worker(api, Method::List)),
         (Api::V1alpha1 | Api::Documented, b"GetPod") => Ok(Route::Worker(api, Method::Get)),
-        (Api::V1alpha1 | Api::Documented, b"WatchPods") | (Api::Node, b"Watch") => {
-            Ok(Route::Worker(api, Method::Watch))
-        }
+        (Api::V1alpha1 | Api::Documented, b"WatchPods") => Ok(Route::Worker(api, Method::Watch)),
+        (Api::Node, b"Watch") => Ok(Route::Worker(api, Method::WatchContainers)),
         _ => unknown(format!(
             "unknown method {} for service {}",
             String::from_utf8_lossy(method),

@@ -38,7 +38,3 @@ pub(crate) use network::max_new_connections;
 pub use network::{AddressStatus, CertificateAuthority, CertificateError, ClientFiles, NetworkAddress};
 pub use server::KubernetesServer;
 pub use timeline::{PodTimeline, Recorder};
-
-// The path that the fuzz targets of the releases use.
-#[doc(hidden)]
-pub use crate::proxy::fuzzing;

@@ -66,21 +66,6 @@ pub struct KubernetesServer {
 }
 
 impl KubernetesServer {
-    /// Starts the thread.
-    ///
-    /// # Errors
-    /// The system refuses another thread.
-    pub fn spawn(
-        listener: Listener,
-        addresses: Vec<NetworkAddress>,
-        service: Arc<Service>,
-        timeline: PodTimeline,
-    ) -> io::Result<Self> {
-        let server = Self::spawn_waiting(listener.path().to_owned(), addresses, service, timeline)?;
-        server.set_listener(listener);
-        Ok(server)
-    }
-
     /// Starts the thread, which accepts no connections until [`KubernetesServer::set_listener`].
     pub(crate) fn spawn_waiting(
         path: PathBuf,

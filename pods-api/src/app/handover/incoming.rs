@@ -50,7 +50,7 @@ pub(in crate::app) async fn bind_or_greet(
 
     let is_replaceable = match connect(config).await {
         Ok(connection) => greet(config, connection).await,
-        Err(_) => is_served_by_first_release(config),
+        Err(_) => is_served_with_same_state(config),
     };
     if !is_replaceable {
         return Err(error.into());
@@ -75,8 +75,9 @@ async fn greet(config: &Config, mut connection: HandoverConnection) -> bool {
     }
 }
 
-/// Release 0.1.0 has no socket for a handover, but it has the lock, and has used this state directory.
-fn is_served_by_first_release(config: &Config) -> bool {
+/// Whether a pods-api has the socket, and one has used this state directory. On a full disk, that server has
+/// no socket for a handover. If this one refused to start then, a rollout with a surge would stall.
+fn is_served_with_same_state(config: &Config) -> bool {
     let is_state_used = config.state_directory.as_deref().is_some_and(RevisionMark::exists);
     is_state_used && Listener::is_locked(&config.socket)
 }

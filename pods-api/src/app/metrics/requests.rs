@@ -39,11 +39,10 @@ pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> f
         requests.durations(),
     )?;
 
-    let name = |method: Method| if method == Method::Watch { "WatchContainers" } else { method.as_str() };
     let node_samples = requests
         .iter()
         .filter(|(api, ..)| *api == Api::Node)
-        .map(|(_, method, code, count)| ([("method", name(method)), ("status_code", code)], count));
+        .map(|(_, method, code, count)| ([("method", method.as_str()), ("status_code", code)], count));
     scrape.counters("pods_api_node_requests", "Calls of podsapi.v1.Node that ended", node_samples)
 }
 

@@ -8,32 +8,23 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{self, UnixDatagram};
-use std::path::PathBuf;
 use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, UnixStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
 use super::status::StandbyState;
-use crate::app::{handover, saved_rules};
-use crate::config::{Config, KubernetesTls};
+use crate::config::KubernetesTls;
 use crate::net::tcp_port::{TcpPort, has_listener, listeners, wildcard_of};
 
 /// The pause after a failed accept, for example because there are too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A server that cannot bind its port tries again within this time. A new server has saved its rules within
-/// it.
-const SERVER_TIME: Duration = Duration::from_secs(2);
-
 /// The sockets.
 pub(super) struct StandbyListeners {
     /// The server's addresses, each with the standby's socket for it.
     addresses: Vec<(SocketAddr, Option<MarkedListener>)>,
-    handover_socket: Option<PathBuf>,
-    /// When the last earlier server that the standby has dealt with bound its socket for a handover.
-    earlier_server: Option<SystemTime>,
 }
 
 struct MarkedListener {
@@ -52,10 +43,10 @@ impl MarkedListener {
 
 impl StandbyListeners {
     /// Does not listen until [`StandbyListeners::check`].
-    pub(super) fn new(config: &Config, tls: &KubernetesTls) -> Self {
+    pub(super) fn new(tls: &KubernetesTls) -> Self {
         let addresses =
             [tls.address].into_iter().chain(tls.other_family).map(|address| (address, None)).collect();
-        Self { addresses, handover_socket: handover::socket_path(config), earlier_server: None }
+        Self { addresses }
     }
 
     /// Waits for a connection to one of the server's addresses. Closes those to other addresses of the
@@ -96,23 +87,17 @@ impl StandbyListeners {
         let mut wildcards = self.addresses.iter().map(|(address, _)| wildcard_of(*address));
         let address = wildcards.find(|wildcard| has_unmarked_listener(*wildcard))?;
         Some(format!(
-            "another program listens at {address}, and takes connections while the server is down; unless it is a \
-             standby of 0.3.0 during an upgrade, find it with `ss -ltnp`, and give it another port"
+            "another program listens at {address}, and takes connections while the server is down; find it with \
+             `ss -ltnp`, and give it another port"
         ))
     }
 
     /// Binds the missing sockets, and looks for the server. Until this standby has reached the API server, it
     /// takes no connections from another one.
-    pub(super) async fn check(&mut self, has_reached: bool) -> StandbyState {
-        let state = self.bind(has_reached).unwrap_or_else(|error| {
+    pub(super) fn check(&mut self, has_reached: bool) -> StandbyState {
+        self.bind(has_reached).unwrap_or_else(|error| {
             StandbyState::Unable(format!("cannot listen at port {}: {error}", self.addresses[0].0.port()))
-        });
-        if state == StandbyState::Serving && self.has_new_earlier_server().await {
-            tracing::info!("closing the port for a moment, because the server's version cannot share it");
-            self.addresses[0].1 = None;
-            sleep(SERVER_TIME).await;
-        }
-        state
+        })
     }
 
     /// Binds the missing sockets. Returns `Serving` if the server does not listen at one of its addresses.
@@ -121,8 +106,7 @@ impl StandbyListeners {
         let mut state = StandbyState::Waiting;
         for (address, listener) in &mut self.addresses {
             let wildcard = wildcard_of(*address);
-            let has_server = has_listener(*address)?;
-            if !has_server {
+            if !has_listener(*address)? {
                 state = StandbyState::Serving;
             }
             if listener.is_some() {
@@ -133,36 +117,9 @@ impl StandbyListeners {
                 continue;
             }
 
-            match MarkedListener::bind(*address) {
-                Ok(bound) => *listener = Some(bound),
-                // Only the server is in the way, so it is of a release that does not share its port.
-                Err(_) if has_server && !has_listener(wildcard)? => state = StandbyState::BesideEarlierServer,
-                Err(error) => return Err(error),
-            }
+            *listener = Some(MarkedListener::bind(*address)?);
         }
         Ok(state)
-    }
-
-    /// Whether a release up to 0.2.0 has started, which cannot bind while the standby listens. True once for
-    /// each start.
-    async fn has_new_earlier_server(&mut self) -> bool {
-        let Some(socket) = &self.handover_socket else { return false };
-        let Ok(bound_at) = socket.metadata().and_then(|socket| socket.modified()) else { return false };
-
-        // A later release saves its rules just after it has bound its socket for a handover.
-        let rules_saved_at = socket.parent().and_then(saved_rules::saved_at);
-        let has_saved_rules = rules_saved_at.is_some_and(|saved_at| saved_at >= bound_at);
-        let had_time_to_save = bound_at.elapsed().is_ok_and(|age| age > SERVER_TIME);
-        if has_saved_rules || !had_time_to_save {
-            return false;
-        }
-
-        if self.earlier_server == Some(bound_at) {
-            return false;
-        }
-        self.earlier_server = Some(bound_at);
-        // The socket's file can be left over from a server that has ended.
-        UnixStream::connect(socket).await.is_ok()
     }
 }
 

@@ -18,8 +18,6 @@ const START_TIME: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum StandbyState {
     Waiting,
-    /// The server does not share its port.
-    BesideEarlierServer,
     /// No server listens.
     Serving,
     /// It cannot serve, for this reason.
@@ -44,7 +42,6 @@ impl StandbyState {
     fn describe(&self) -> &str {
         match self {
             Self::Waiting => "ready to take over",
-            Self::BesideEarlierServer => "the server is older than 0.3.0, so a takeover needs a second",
             Self::Serving => "serving moved agents without the cache",
             Self::Unable(reason) => reason,
         }

@@ -12,16 +12,15 @@ mod tests;
 
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
 use std::num::NonZeroUsize;
-use std::process::ExitCode;
 
 use clap::Args;
 
 use self::columns::Columns;
 use self::keys::LineKeys;
 use self::names::PodNames;
+use super::ServerAddress;
 use super::error::ClientError;
 use super::output::print_note;
-use super::{ServerAddress, exit_code, in_runtime};
 
 /// Keys are searched in this much of a line. The rest of a longer line is copied without being held in
 /// memory.
@@ -58,14 +57,11 @@ pub struct Annotate {
 }
 
 impl Annotate {
-    /// Runs the command until its input ends, and prints its error.
-    #[must_use]
-    pub fn run(&self) -> ExitCode {
-        exit_code(in_runtime(async {
-            let names = PodNames::start(&self.target).await?;
-            let columns = Columns::new(self.pid_column, self.cgroup_id_column);
-            annotate(io::stdin().lock(), io::stdout().lock(), columns, names).await
-        }))
+    /// Runs the command until its input ends.
+    pub(super) async fn run(&self) -> Result<(), ClientError> {
+        let names = PodNames::start(&self.target).await?;
+        let columns = Columns::new(self.pid_column, self.cgroup_id_column);
+        annotate(io::stdin().lock(), io::stdout().lock(), columns, names).await
     }
 }
 

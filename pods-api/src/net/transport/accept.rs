@@ -59,12 +59,10 @@ struct ListeningSocket {
 }
 
 impl ClientAcceptor {
-    pub(super) fn new(state: Arc<ReactorState>, sockets: Vec<Arc<OwnedFd>>) -> Self {
-        let sockets =
-            sockets.into_iter().map(|socket| ListeningSocket { socket, is_replaced: false }).collect();
+    pub(super) fn new(state: Arc<ReactorState>) -> Self {
         Self {
             state,
-            sockets,
+            sockets: VecDeque::new(),
             is_listening: false,
             has_clients: true,
             retry_at: None,

@@ -4,7 +4,6 @@
 //! a thread that may wait for the file system.
 
 use std::os::fd::OwnedFd;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
@@ -100,11 +99,6 @@ struct ListeningSockets {
 #[derive(Clone, Debug)]
 pub struct ReactorMonitor(Arc<ReactorState>);
 
-// Both traits are part of the released interface. A monitor only observes the state, so a panic cannot leave
-// it half changed.
-impl UnwindSafe for ReactorMonitor {}
-impl RefUnwindSafe for ReactorMonitor {}
-
 impl ReactorMonitor {
     /// Returns the current status.
     #[must_use]
@@ -134,33 +128,13 @@ impl ReactorMonitor {
 }
 
 impl Reactor {
-    /// Starts to serve clients of the listener, with the protocols that `accept` creates.
+    /// Starts a thread for each worker, and waits until all have started. They have no clients until
+    /// [`Reactor::set_listener`]. After an error, dropping the reactor stops the threads that already run.
     ///
     /// # Errors
     /// Fails if a worker cannot start, for example because `--transport io_uring` was given and io_uring
     /// cannot be used.
-    pub fn spawn<A: Accept>(
-        listener: Listener,
-        accept: A,
-        config: ReactorConfig,
-    ) -> Result<Self, StartError> {
-        let reactor = Self::spawn_workers(&[listener.socket()], accept, ReactorResources::new(config))?;
-        reactor.sockets().listener = Some(listener);
-        Ok(reactor)
-    }
-
-    /// Starts the workers, which have no clients until [`Reactor::set_listener`].
     pub(crate) fn spawn_waiting<A: Accept>(
-        accept: A,
-        resources: ReactorResources,
-    ) -> Result<Self, StartError> {
-        Self::spawn_workers(&[], accept, resources)
-    }
-
-    /// Starts a thread for each worker, and waits until all have started. The first worker accepts the
-    /// clients of `sockets`. After an error, dropping the reactor stops the threads that already run.
-    fn spawn_workers<A: Accept>(
-        sockets: &[Arc<OwnedFd>],
         accept: A,
         ReactorResources { config, workers, copy_reason }: ReactorResources,
     ) -> Result<Self, StartError> {
@@ -178,7 +152,6 @@ impl Reactor {
                 index,
                 state: Arc::clone(&state),
                 accept: Arc::clone(&accept),
-                listening: (index == 0).then(|| sockets.to_vec()),
                 started: Some(started.clone()),
                 _end: end.clone(),
             };

@@ -1,7 +1,6 @@
 //! The thread of a worker. Chooses the driver, and reports to the reactor when the worker has started and
 //! ended.
 
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use crossbeam::channel::Sender;
@@ -39,8 +38,6 @@ pub(super) struct WorkerThread<A> {
     pub(super) index: usize,
     pub(super) state: Arc<ReactorState>,
     pub(super) accept: Arc<A>,
-    /// The listening sockets. Only the accepting worker has them.
-    pub(super) listening: Option<Vec<Arc<OwnedFd>>>,
     /// For one message: whether the worker has started.
     pub(super) started: Option<Sender<Result<(), StartError>>>,
     /// Never sends. The reactor waits until all senders are dropped.
@@ -133,8 +130,8 @@ impl<A: Accept> WorkerThread<A> {
         kind: DriverKind,
         refusal: Option<Arc<RingError>>,
     ) -> Worker<A> {
-        let listening = self.listening.take();
-        let acceptor = listening.map(|sockets| ClientAcceptor::new(Arc::clone(&self.state), sockets));
+        // The first worker accepts for all.
+        let acceptor = (self.index == 0).then(|| ClientAcceptor::new(Arc::clone(&self.state)));
         let mut worker = Worker::new(self.index, Arc::clone(&self.state), Arc::clone(&self.accept), acceptor);
         self.state.set_driver(self.index, kind, refusal);
         worker.start_accepting(driver);

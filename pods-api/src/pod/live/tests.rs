@@ -85,7 +85,7 @@ impl Fixture {
     }
 }
 
-fn statuses(pods: &[(&str, InRuntime)]) -> Vec<(PodUid, Arc<dyn LiveStatus>)> {
+fn statuses(pods: &[(&str, InRuntime)]) -> Vec<(PodUid, Arc<RuntimeState>)> {
     let live = |state| match state {
         Absent => view().live(),
         Unreadable => link(Arc::default()).wrap(None),

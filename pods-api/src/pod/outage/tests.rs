@@ -55,9 +55,8 @@ impl OutageNode {
     fn with_prober(mut container: Value, has_prober: bool) -> Self {
         (container["name"], container["ports"]) = ("a".into(), json!([{"name": "web", "containerPort": 81}]));
         let published = Arc::<ArcCell<Snapshot>>::default();
-        let config = StoreConfig { required: vec![ApiServer], ..StoreConfig::default() };
-        let mut store = StoreWriter::new(published.clone(), ByteMeter::default(), &config, ());
-        has_prober.then(|| store.expect_probes());
+        let config = StoreConfig { required: vec![ApiServer], has_prober, ..StoreConfig::default() };
+        let store = StoreWriter::new(published.clone(), ByteMeter::default(), &config, ());
         let pod = json!({"metadata": {"uid": "p"}, "spec": {"containers": [container]}});
         let mut node = Self { store, published, pod, now: Now::read() };
         node.connect(report("True"));

@@ -137,7 +137,6 @@ impl<S: EventSink> StoreWriter<S> {
     }
 }
 
-fn has_containers(live: &dyn crate::pod::LiveStatus) -> bool {
-    let runtime = live.runtime_state().and_then(|state| state.evidence());
-    runtime.is_some_and(|(pod, _)| !pod.containers().is_empty())
+fn has_containers(live: &crate::pod::RuntimeState) -> bool {
+    live.evidence().is_some_and(|(pod, _)| !pod.containers().is_empty())
 }

@@ -193,7 +193,7 @@ async fn send(
     method: &str,
     target: &str,
 ) -> Option<Reply> {
-    let token = ServiceAccountToken::read(token, SystemTime::now()).unwrap();
+    let token = ServiceAccountToken::read_at_any_time(token).unwrap();
     let peer = Peer { address: Some(([10, 0, 0, 2], 1).into()), ..Peer::of_pod(token.pod.clone()) };
     let body = if method == "GET" { Body::empty() } else { "{}".into() };
     let request = Request::builder().method(method).uri(target).header("accept-encoding", "gzip");

@@ -15,7 +15,7 @@ async fn find_web(server: &FakeApiServer) -> Result<(), u16> {
     let (state, token) = (TempDir::new().unwrap(), token_of("web"));
     let proxy = proxy(&MemoryAccess::new(server), &watch::Sender::default(), &state);
     let (standby, _api) = proxy.into_standby(Policy::new(Vec::new()), shares());
-    let token = ServiceAccountToken::read(&token, SystemTime::now()).unwrap();
+    let token = ServiceAccountToken::read_at_any_time(&token).unwrap();
     standby.find_pod(&token).await.map_err(|status| status.code)
 }
 

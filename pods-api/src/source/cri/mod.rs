@@ -21,5 +21,5 @@ pub use client::{RuntimeVersion, default_sockets};
 pub use events::EventSource;
 pub use hints::RuntimeHints;
 pub use report::{KernelExitReport, RuntimeCounts, RuntimeReport, RuntimeStatus};
-pub(crate) use source::NodeView;
+pub use source::NodeView;
 pub use source::{RuntimeConfig, RuntimeSource};

@@ -4,7 +4,6 @@
 //! while an event stream is open or [the kernel watches a quiet node](super::relist). While no runtime
 //! answers, all pods keep their last state, except that the ends of containers come from the kernel.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -34,8 +33,6 @@ pub(super) struct Reconciler<S> {
     /// The context of the current connection, or else of the last one.
     live: Arc<RuntimeLink>,
     /// The socket of the runtime that had the saved pods.
-    former_socket: Option<PathBuf>,
-    node: Option<NodeView>,
     relist: Relist,
     /// The number of dropped hints at the last check. If it has grown, the reconciler lists everything.
     dropped_hints: u64,
@@ -52,20 +49,16 @@ impl<S: FnMut(Update)> Reconciler<S> {
         status: Arc<RuntimeStatus>,
         hints: mpsc::Receiver<RuntimeHint>,
         hint_sender: RuntimeHints,
-        former_socket: Option<PathBuf>,
-        node: Option<NodeView>,
         sink: S,
     ) -> Self {
         let live = RuntimeLink { facts: RuntimeFacts::default(), decisions: Arc::new(hint_sender) };
         Self {
             pods: PodTracker::new(config.exit_watcher.is_some()),
             relist: Relist::new(config.list_interval_with_events, Instant::now()),
-            node,
             config,
             status,
             hints,
             live: Arc::new(live),
-            former_socket,
             dropped_hints: 0,
             sink,
             has_sent_all: false,
@@ -229,7 +222,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
         RuntimeFacts {
             booted: uptime.and_then(|uptime| Instant::now().checked_sub(uptime)),
             name: client.version.name.clone(),
-            had_pods: self.former_socket.as_ref() == Some(&client.socket),
+            had_pods: self.config.former_socket.as_ref() == Some(&client.socket),
         }
     }
 
@@ -282,7 +275,7 @@ impl<S: FnMut(Update)> Reconciler<S> {
 
     /// Whether the relist that is due can be skipped, because the kernel watches a quiet node.
     fn can_skip_relist(&mut self, now: Instant) -> bool {
-        let Some(NodeView { served, kernel }) = &self.node else { return false };
+        let Some(NodeView { served, kernel }) = &self.config.node else { return false };
         let is_watched = || {
             let Some(watched) = kernel.watched_containers() else { return false };
             self.pods.is_watched(|id| watched.contains(id))

@@ -34,6 +34,10 @@ pub struct RuntimeConfig {
     pub max_start_delay: Option<Duration>,
     /// Gets the first process of each running container. `None` if the kernel cannot report exits.
     pub exit_watcher: Option<Arc<dyn WatchExits>>,
+    /// The socket of the runtime that had the saved pods, if there are any.
+    pub former_socket: Option<PathBuf>,
+    /// What the other threads of a server know of the node. Without it, no relist is skipped.
+    pub node: Option<NodeView>,
 }
 
 impl RuntimeConfig {
@@ -48,12 +52,15 @@ impl RuntimeConfig {
             second_list: Duration::from_secs(2),
             max_start_delay: None,
             exit_watcher: None,
+            former_socket: None,
+            node: None,
         }
     }
 }
 
-/// What the other threads of a server know of the node. Without it, no relist is skipped.
-pub(crate) struct NodeView {
+/// What the other threads of a server know of the node.
+#[derive(Debug, Clone)]
+pub struct NodeView {
     pub(crate) served: Arc<ArcCell<Snapshot>>,
     pub(crate) kernel: Arc<KernelView>,
 }
@@ -76,20 +83,9 @@ impl RuntimeSource {
     /// When the thread or its tokio runtime cannot be created. Without a container runtime the thread starts
     /// and retries, and the status has the error.
     pub fn spawn(config: RuntimeConfig, sink: impl FnMut(Update) + Send + 'static) -> io::Result<Self> {
-        Self::resume(config, None, None, sink)
-    }
-
-    /// The same for a server with saved pods. `former_socket` is that of the runtime that had them.
-    pub(crate) fn resume(
-        config: RuntimeConfig,
-        former_socket: Option<PathBuf>,
-        node: Option<NodeView>,
-        sink: impl FnMut(Update) + Send + 'static,
-    ) -> io::Result<Self> {
         let status = Arc::new(RuntimeStatus::default());
         let (hints, hint_queue) = RuntimeHints::new(status.clone());
-        let reconciler =
-            Reconciler::new(config, status.clone(), hint_queue, hints.clone(), former_socket, node, sink);
+        let reconciler = Reconciler::new(config, status.clone(), hint_queue, hints.clone(), sink);
         let thread = AsyncThread::spawn("runtime", || reconciler.run())?;
         Ok(Self { status, hints, _thread: thread })
     }

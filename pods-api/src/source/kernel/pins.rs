@@ -154,8 +154,7 @@ impl Pins {
 
     /// Pins a map by its name in the programs.
     ///
-    /// The shared maps are pinned again, too: after a handover, a release removes every pin but
-    /// [`map::CGROUPS`].
+    /// A shared map gets the pin that always has it, beside [`map::CGROUPS`].
     pub(super) fn pin_map(&self, name: &str, map: &Map) -> io::Result<()> {
         let pin = SHARED.iter().find(|shared| shared.name == name).map_or(name, |shared| shared.pin);
         // A reader must find a pin at every moment, so the new pin replaces the old one by a rename.

@@ -135,7 +135,7 @@ fn server_beside_one_that_cannot_hand_over_is_ready_and_serves_after_it() {
     if !can_run(&[Need::Namespaces]) {
         return;
     }
-    // Like release 0.1.0, this server has no socket in the state directory.
+    // As on a full disk, this server has no socket in the state directory.
     let shared = Shared::new();
     assert!(shared.plain().start().stop().success());
     let mut old = Setup::new().examples().within(&CONTAINER).start();

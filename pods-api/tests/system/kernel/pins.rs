@@ -285,7 +285,7 @@ fn full_map_of_a_release_is_replaced_by_a_larger_one_and_stays_current() {
     let mounts = MountNamespace::new();
     let mut server = mounts.server();
     server.stop();
-    // This leaves what a release leaves.
+    // This leaves the pins of the first format, which has only `pods_cgroups`.
     for name in ["pods_cgroups4k", "pods_cgroups16k"] {
         fs::remove_file(mounts.pins().join(name)).unwrap();
     }

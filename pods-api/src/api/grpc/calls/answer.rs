@@ -30,7 +30,7 @@ impl Calls {
         budget: &mut WorkBudget,
     ) {
         let WorkerRequest { api, method, metadata, head, message, .. } = request;
-        if matches!(method, Method::List | Method::Watch) {
+        if method == Method::List || method.is_watch() {
             // These calls can look at every pod, so they use up the budget.
             budget.spend(WorkBudget::ROUND);
         }
@@ -51,7 +51,7 @@ impl Calls {
         // The arms that return can leave the call open. All others end it with their outcome.
         let last_mask = &mut self.last_mask;
         let outcome = match method {
-            Method::Watch if api == Api::Node => match containers::watch(reader, &metadata, &self.waker) {
+            Method::WatchContainers => match containers::watch(reader, &metadata, &self.waker) {
                 Ok(watcher) => return self.start_container_watch(http2, stream, watcher, budget),
                 Err(status) => Err(status),
             },

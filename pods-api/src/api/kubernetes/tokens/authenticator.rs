@@ -5,7 +5,6 @@
 
 use std::io::{self, Write as _};
 use std::net::IpAddr;
-use std::panic::UnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -64,9 +63,6 @@ pub struct Authenticator {
     accepted: Arc<AcceptedTokens>,
     reviews: Arc<Reviews>,
 }
-
-// Released programs can depend on this, and the field `api_server` would take it away.
-impl UnwindSafe for Authenticator {}
 
 impl Authenticator {
     /// Reads the keys and the host token that an earlier process has saved. Creates the host token if there

@@ -25,7 +25,7 @@ fn invalid<T: std::fmt::Debug>(result: Result<T, TokenError>) -> String {
 }
 
 fn read(text: &str) -> Result<ServiceAccountToken<'_>, TokenError> {
-    ServiceAccountToken::read(text, SystemTime::now())
+    ServiceAccountToken::read_at_any_time(text)
 }
 
 /// An authenticator with the credentials of a service account, or with those of a kubelet.
@@ -52,11 +52,13 @@ async fn verify(authenticator: &Authenticator, text: &str) -> Result<(), TokenEr
 fn token_is_valid_from_a_minute_before_its_start_to_a_minute_after_its_end() {
     let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
     let token = TokenIssuer::new("k1").token_with("u-1", &json!({"nbf": 1_000, "exp": 2_000}));
+    let token = ServiceAccountToken::read_at_any_time(&token).unwrap();
+    assert_eq!(token.pod, "u-1".into());
     for seconds in [940, 1_000, 2_000, 2_059] {
-        assert_eq!(ServiceAccountToken::read(&token, at(seconds)).unwrap().pod, "u-1".into());
+        token.check_times(at(seconds)).unwrap();
     }
-    assert!(invalid(ServiceAccountToken::read(&token, at(2_060))).contains("expired 60 s ago"));
-    assert!(invalid(ServiceAccountToken::read(&token, at(900))).contains("valid only in 100 s"));
+    assert!(invalid(token.check_times(at(2_060))).contains("expired 60 s ago"));
+    assert!(invalid(token.check_times(at(900))).contains("valid only in 100 s"));
 }
 
 #[test]
@@ -112,11 +114,11 @@ async fn forged_tokens_are_rejected() {
 fn rsa_signature_is_verified() {
     let cluster: ClusterKeys = serde_json::from_str(include_str!("testdata/rsa_keys.json")).unwrap();
     let text = include_str!("testdata/rsa_token").trim();
-    let token = ServiceAccountToken::read(text, SystemTime::UNIX_EPOCH + Duration::from_secs(1_500)).unwrap();
+    let token = ServiceAccountToken::read_at_any_time(text).unwrap();
     assert_eq!(cluster.verify(&token), Ok(()));
     let (signed, signature) = text.rsplit_once('.').unwrap();
     let changed = format!("{signed}.{}", signature.replacen(&signature[..2], "AA", 1));
-    let token = ServiceAccountToken::read(&changed, SystemTime::UNIX_EPOCH + Duration::from_secs(1_500));
+    let token = ServiceAccountToken::read_at_any_time(&changed);
     invalid(cluster.verify(&token.unwrap()));
 }
 

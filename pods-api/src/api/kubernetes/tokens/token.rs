@@ -72,17 +72,11 @@ impl TokenError {
 }
 
 impl<'a> ServiceAccountToken<'a> {
-    /// Reads a token, and checks its times.
+    /// Reads a token. Does not check its times.
     ///
     /// # Errors
-    /// It is not the token of a pod, has expired, or is not valid yet.
-    pub fn read(text: &'a str, now: SystemTime) -> Result<Self, TokenError> {
-        let token = Self::read_at_any_time(text)?;
-        token.check_times(now)?;
-        Ok(token)
-    }
-
-    pub(crate) fn read_at_any_time(text: &'a str) -> Result<Self, TokenError> {
+    /// It is not the token of a pod.
+    pub fn read_at_any_time(text: &'a str) -> Result<Self, TokenError> {
         Self::parse(text).ok_or_else(|| {
             TokenError::invalid(
                 "the bearer token is not that of a pod; use the one that Kubernetes mounts into each pod, in \
@@ -93,7 +87,10 @@ impl<'a> ServiceAccountToken<'a> {
     }
 
     /// Checks that the token has begun and has not expired at `now`, give or take [`CLOCK_SKEW`].
-    pub(super) fn check_times(&self, now: SystemTime) -> Result<(), TokenError> {
+    ///
+    /// # Errors
+    /// It has expired, or is not valid yet.
+    pub fn check_times(&self, now: SystemTime) -> Result<(), TokenError> {
         let has_expired = self.has_expired(now);
         let now = seconds_since_1970(now);
         if has_expired {

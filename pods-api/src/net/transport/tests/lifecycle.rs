@@ -232,12 +232,13 @@ fn helper_is_refused_a_ring() {
     assert_answers(&mut client);
     drop(server);
 
-    let listener = Listener::bind(ListenerConfig::new(helper_directory().join("test.sock"))).unwrap();
     let config = ReactorConfig { transport: TransportMode::IoUring, ..ReactorConfig::default() };
     let accept = TestAccept(Arc::default());
-    let Err(StartError::IoUring(cause)) = Reactor::spawn(listener, accept, config) else { panic!("started") };
+    let Err(StartError::IoUring(cause)) = Reactor::spawn_waiting(accept, ReactorResources::new(config))
+    else {
+        panic!("started")
+    };
     assert!(cause.to_string().contains("seccomp"), "{cause}");
-    assert!(!helper_directory().join("test.sock").exists());
 }
 
 #[test]

@@ -23,7 +23,7 @@ use work::Work;
 
 use super::{
     Accept, CallerId, CloseReason, DriverKind, Listener, ListenerConfig, Outgoing, Protocol, Reactor,
-    ReactorConfig, ReactorStatus, TransportMode, WorkBudget,
+    ReactorConfig, ReactorResources, ReactorStatus, TransportMode, WorkBudget,
 };
 use crate::net::pages::concat_in_pages;
 use crate::testing::{Need, TIMEOUT, can_run, eventually};
@@ -124,7 +124,9 @@ impl Server {
         let path = directory.join("test.sock");
         let world = Arc::new(World::default());
         let listener = Listener::bind(ListenerConfig::new(&path)).unwrap();
-        let reactor = Reactor::spawn(listener, TestAccept(Arc::clone(&world)), config).unwrap();
+        let reactor =
+            Reactor::spawn_waiting(TestAccept(Arc::clone(&world)), ReactorResources::new(config)).unwrap();
+        reactor.set_listener(listener);
         Self { reactor, path, world, _directory: None }
     }
 

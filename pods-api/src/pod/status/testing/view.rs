@@ -9,7 +9,7 @@ use crate::pod::status::view::{
     Container, ContainerMount, Exit, RunState, RuntimePod, Sandbox, SandboxNetwork, UnixNanos,
 };
 use crate::pod::status::{RuntimeFacts, StatusDecision};
-use crate::pod::{DecisionSink, KubeletIdentity, LiveStatus, RuntimeLink};
+use crate::pod::{DecisionSink, KubeletIdentity, RuntimeLink, RuntimeState};
 
 /// Counts the decisions.
 impl DecisionSink for AtomicUsize {
@@ -43,7 +43,7 @@ impl RuntimeView {
     }
 
     /// Builds the view for an update of the store.
-    pub(crate) fn live(self) -> Arc<dyn LiveStatus> {
+    pub(crate) fn live(self) -> Arc<RuntimeState> {
         link(Arc::default()).wrap(Some(self.build()))
     }
 

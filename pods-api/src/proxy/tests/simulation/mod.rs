@@ -110,13 +110,11 @@ impl World {
     /// The container runtime reports restarts, so the server learns of them in an outage, too.
     fn restart(&self, times: [u8; 2]) {
         self.restarts.send_modify(|counts| *counts = [counts[0] + times[0], counts[1] + times[1]]);
-        let statuses = ["app", "sidecar"].into_iter().zip(*self.restarts.borrow()).map(|(name, count)| {
-            json!({"name": name, "containerID": format!("{name}{count}"), "restartCount": count, "state": {"running": {}}})
-        });
-        let pod = encoded(
-            &json!({"status": {"phase": "Running", "containerStatuses": statuses.collect::<Vec<_>>()}}),
-        );
-        self.node.at_runtime.send_replace(crate::wire::PodView::parse(&pod).unwrap().status.to_vec().into());
+        let mut pod = crate::pod::status::testing::view().ready("sandbox");
+        for (name, count) in ["app", "sidecar"].into_iter().zip(*self.restarts.borrow()) {
+            pod = pod.running(name, &format!("{name}{count}")).restarts(count.into());
+        }
+        self.node.at_runtime.send_replace(pod);
     }
 
     fn set_permissions(&self, has_role: bool) {

@@ -1,11 +1,11 @@
 //! The server and the standby of the node, and who has the port.
 
-use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::pod::{LiveInputs, LiveStatus, Record};
+use crate::pod::Record;
+use crate::pod::status::testing::RuntimeView;
 use crate::source::apiserver::{ApiServerConfig, follow};
 use crate::state::SavedPods;
 
@@ -18,21 +18,8 @@ pub(super) struct SimulatedNode {
     server: RefCell<Option<Process>>,
     standby: RefCell<Option<Process>>,
     saved_pods: RefCell<Option<SavedPods>>,
-    /// The encoded status of the agent's pod, as the container runtime shows it.
-    pub(super) at_runtime: watch::Sender<Bytes>,
-}
-
-#[derive(Debug)]
-struct AgentStatus(Bytes);
-
-impl LiveStatus for AgentStatus {
-    fn status(&self, _: &LiveInputs<'_>) -> Option<Bytes> {
-        Some(self.0.clone())
-    }
-
-    fn is_running(&self) -> bool {
-        true
-    }
+    /// The agent's pod in the container runtime.
+    pub(super) at_runtime: watch::Sender<RuntimeView>,
 }
 
 struct Process {
@@ -87,8 +74,8 @@ impl SimulatedNode {
         at_runtime.mark_changed();
         tasks.spawn(async move {
             while at_runtime.changed().await.is_ok() {
-                let status = AgentStatus(at_runtime.borrow().clone());
-                apply(Update::Live { pods: vec![(NAMES[0].into(), Arc::new(status))] });
+                let state = at_runtime.borrow().clone().live();
+                apply(Update::Live { pods: vec![(NAMES[0].into(), state)] });
             }
         });
         self.server.replace(Some(Process::start(api, proxy, tasks)));
@@ -144,7 +131,7 @@ impl SimulatedNode {
             (None, Some(it)) => (it.api.clone(), it.proxy.clone(), Responder::Server(it.started)),
             (None, None) => return None,
         };
-        proxy.find_pod(&ServiceAccountToken::read(token, SystemTime::now()).unwrap()).await.ok()?;
+        proxy.find_pod(&ServiceAccountToken::read_at_any_time(token).unwrap()).await.ok()?;
         Some((send(proxy.open(Identified::default()), &api, token, "GET", target).await?, responder))
     }
 }

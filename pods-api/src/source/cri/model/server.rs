@@ -51,10 +51,12 @@ impl ModelServer {
             had_pods: false,
             booted: crate::pod::status::testing::instant_of(booted_at, now),
         };
-        let config =
-            StoreConfig { required: vec![SourceId::ApiServer, SourceId::Cri], ..StoreConfig::default() };
-        let mut store = StoreWriter::new(published.clone(), ByteMeter::default(), &config, ());
-        store.expect_probes();
+        let config = StoreConfig {
+            required: vec![SourceId::ApiServer, SourceId::Cri],
+            has_prober: true,
+            ..StoreConfig::default()
+        };
+        let store = StoreWriter::new(published.clone(), ByteMeter::default(), &config, ());
         Self {
             store,
             updates: VecDeque::new(),

@@ -1,8 +1,7 @@
 //! The standby beside a server that fails. `cluster::failover` has real agents and the chart.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
-use std::os::unix::net::UnixListener;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::process::Command;
 use std::ptr::null_mut;
 
@@ -92,18 +91,12 @@ fn standby_serves_from_the_freeze_of_a_server_until_the_next_one_is_ready() {
 }
 
 #[test]
-fn standby_keeps_the_first_view_and_makes_way_for_an_earlier_release() {
+fn standby_keeps_the_first_view_and_serves_nobody_without_the_rules() {
     let mut node = Node::start("cluster", &[]);
     node.at_server_and_standby(|node| {
         assert!(node.is_forwarded("/api/v1/pods"));
         assert_eq!(node.last_forwarded(), "/api/v1/pods");
     });
-    // What such a server does. `cargo xtask upgrade` runs the real ones.
-    let _handover = UnixListener::bind(node.tls.state_directory().join("handover.sock")).unwrap();
-    let address = node.tls.address();
-    let port = eventually("the port to be free", TIMEOUT, || TcpListener::bind(address).ok());
-    node.standby().wait_for_report("the server is older than 0.3.0");
-    drop(port);
     node.standby().wait_for_report("so the standby serves");
     assert!(node.is_forwarded("/api/v1/pods"));
 

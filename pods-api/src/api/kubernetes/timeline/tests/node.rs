@@ -8,7 +8,7 @@ use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Tim
 use prost::Message as _;
 
 use crate::pod::status::testing::view;
-use crate::pod::{IdentityRank, KubeletIdentity, LiveStatus, PodUid, SourceId, SourcePod};
+use crate::pod::{IdentityRank, KubeletIdentity, PodUid, RuntimeState, SourceId, SourcePod};
 use crate::wire::annotations::{CONFIG_HASH, CONFIG_SEEN, CONFIG_SOURCE};
 
 /// One life of a pod.
@@ -71,7 +71,7 @@ impl ModelPod {
     }
 
     /// The pod as the container runtime has it.
-    pub(super) fn in_runtime(&self, is_ready: bool) -> (PodUid, Arc<dyn LiveStatus>) {
+    pub(super) fn in_runtime(&self, is_ready: bool) -> (PodUid, Arc<RuntimeState>) {
         let ObjectMeta { labels, annotations, .. } = self.metadata(&self.uid);
         let identity = self.version.map(|_| KubeletIdentity {
             uid: self.uid.as_str().into(),
