@@ -253,9 +253,7 @@ fn standby_has_no_privileges_and_rolls_with_a_surge() {
     );
     assert_eq!(daemonset["spec"]["minReadySeconds"], 60);
     assert_eq!(daemonset.pointer(CONTAINER).unwrap()["ports"], Value::Null);
-    for values in
-        ["standby: {updateStrategy: OnDelete}", "updateStrategy: {type: OnDelete}", "image: {tag: 0.3.0}"]
-    {
+    for values in ["standby: {updateStrategy: OnDelete}", "updateStrategy: {type: OnDelete}"] {
         assert_eq!(
             standby(values).unwrap()["spec"]["updateStrategy"],
             json!({"type": "OnDelete"}),
@@ -271,10 +269,10 @@ fn standby_has_no_privileges_and_rolls_with_a_surge() {
         container["volumeMounts"],
         json!([{"name": "state", "mountPath": "/var/lib/pods-api", "readOnly": true}])
     );
-    // As after an upgrade with --reuse-values from a release without these values.
+    // After an upgrade with --reuse-values, these values can be missing.
     assert_eq!(standby("standby: null"), Some(daemonset));
     assert_eq!(object("DaemonSet", "minReadySeconds: null")["spec"]["minReadySeconds"], 60);
-    assert_eq!([standby("standby: {enabled: false}"), standby("image: {tag: 0.2.0}")], [None, None]);
+    assert_eq!(standby("standby: {enabled: false}"), None);
 }
 
 #[test]
@@ -289,7 +287,7 @@ fn notes_name_the_command_where_the_cluster_has_no_policies() {
     assert!(notes("agents.enabled=true").contains("pods-api inject --view node agent.yaml"));
     assert!(notes("agents.enabled=true,kubernetesApi.port=443").contains("inject --view node --port 443 "));
     assert!(notes("agents.enabled=true").contains("set agents.surge=false."));
-    // As after an upgrade with --reuse-values from a release without this value.
+    // After an upgrade with --reuse-values, this value can be missing.
     assert!(!notes("agents=null").contains("pods-api inject"));
 }
 
@@ -320,7 +318,7 @@ fn surge_lets_two_pods_run_on_a_node() {
     for (values, nodes) in [
         ("surge: {enabled: true}", json!("10%")),
         ("agents: {enabled: true}", json!("10%")),
-        // As after an upgrade with --reuse-values from a release without this value.
+        // After an upgrade with --reuse-values, this value can be missing.
         ("agents: {enabled: true, surge: null}", json!("10%")),
         ("{surge: {enabled: true}, updateStrategy: {rollingUpdate: {maxUnavailable: 3}}}", json!(3)),
     ] {
@@ -364,7 +362,6 @@ fn wrong_values_are_refused_by_name() {
         ("runtime: {socket: 'unix:///run/crio/crio.sock'}", "runtime/socket"),
         ("kubelet: {rootDirectory: var/lib/kubelet}", "kubelet/rootDirectory"),
         ("seccomp: {localhostProfile: /var/lib/kubelet/seccomp/pods-api.json}", "seccomp/localhostProfile"),
-        ("{ioUring: {enabled: true}, image: {tag: 0.3.0}}", "image.tag"),
         ("{podMonitor: {enabled: true}, metrics: {address: 127.0.0.1}}", "metrics.address"),
     ] {
         let error = render(VERSION, values).unwrap_err();

@@ -23,7 +23,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{- else }}{{ $name }}{{ end }}
 {{- end }}
 
-{{- /* Not empty if a new server starts beside the old one. With --reuse-values, newer values can be missing. */}}
+{{- /* Not empty if a new server starts beside the old one. With --reuse-values, a value can be missing. */}}
 {{- define "pods-api.hasSurge" -}}
 {{- $forAgents := and (.Values.agents).enabled (ne (toString .Values.agents.surge) "false") }}
 {{- if or (.Values.surge).enabled $forAgents }}true{{ end }}
@@ -36,23 +36,18 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 
 {{- /* Not empty if the chart installs the standby. */}}
 {{- define "pods-api.hasStandby" -}}
-{{- if and (.Values.agents).enabled (ne (toString (.Values.standby).enabled) "false") (not (include "pods-api.hasEarlierImage" .)) }}true{{ end }}
+{{- if and (.Values.agents).enabled (ne (toString (.Values.standby).enabled) "false") }}true{{ end }}
 {{- end }}
 
-{{- /* Not empty if a new standby starts beside the old one. Two standbys of 0.3.0 cannot share the port. */}}
+{{- /* Not empty if a new standby starts beside the old one. */}}
 {{- define "pods-api.hasStandbySurge" -}}
 {{- $isAutomatic := and (include "pods-api.hasSurge" .) (ne ((.Values.updateStrategy).type | default "") "OnDelete") }}
 {{- $strategy := (.Values.standby).updateStrategy | default (empty $isAutomatic | ternary "OnDelete" "RollingUpdate") }}
-{{- if and (eq $strategy "RollingUpdate") (not (regexMatch "^v?0[.]3[.][0-9]" (.Values.image.tag | default ""))) }}true{{ end }}
+{{- if eq $strategy "RollingUpdate" }}true{{ end }}
 {{- end }}
 
 {{- define "pods-api.minReadySeconds" -}}
 {{ kindIs "invalid" .Values.minReadySeconds | ternary 60 .Values.minReadySeconds }}
-{{- end }}
-
-{{- /* Not empty if the image is that of a release without the standby and the check for moved pods. */}}
-{{- define "pods-api.hasEarlierImage" -}}
-{{- if regexMatch "^v?0[.][12][.][0-9]" (.Values.image.tag | default "") }}true{{ end }}
 {{- end }}
 
 {{- /* Not empty if Helm talks to a cluster, which `helm template` does not. */}}

@@ -1,11 +1,6 @@
 {{- /* Not empty if an init container installs the chart's seccomp profile. */}}
 {{- define "pods-api.installsProfile" -}}
-{{- if and (.Values.ioUring).enabled (not .Values.seccomp.localhostProfile) }}
-{{- if regexMatch "^v?0[.][123][.][0-9]" (.Values.image.tag | default "") }}
-{{- fail "ioUring.enabled needs the image 0.4.0 or later; change image.tag, or use seccomp.localhostProfile" }}
-{{- end -}}
-true
-{{- end }}
+{{- if and (.Values.ioUring).enabled (not .Values.seccomp.localhostProfile) }}true{{ end }}
 {{- end }}
 
 {{- /* The name of the server's profile on the node, if it has one. The init container derives the same name. */}}

@@ -2,7 +2,7 @@
 Refuses `helm uninstall`, and `helm rollback` to a revision without the listener, while there are moved pods. Helm renders
 no template for these commands, so a Job checks. A rollback runs the hooks of the revision that it goes to.
 */}}
-{{- if and (include "pods-api.isLive" .) (not (include "pods-api.hasEarlierImage" .)) }}
+{{- if include "pods-api.isLive" . }}
 {{- $listens := or .Values.kubernetesApi.enabled (.Values.agents).enabled }}
 {{- $pod := include "pods-api.podSettings" (list . "guard") | fromYaml }}
 {{- /*
