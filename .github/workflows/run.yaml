@@ -28,7 +28,7 @@ jobs:
         run: rm -rf /runner/lib/android /runner/share/dotnet /runner/share/swift && df -h .
       - uses: actions/checkout@v5
         with:
-          # The tests of upgrades build the earlier releases from their commits.
+          # The tests of upgrades build the last release from its commit.
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2

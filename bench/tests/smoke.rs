@@ -420,8 +420,7 @@ fn moved_agent_on_a_kubernetes_node_uses_both_servers() {
 #[ignore = "cargo xtask release runs it"]
 fn dense_kubernetes_node_has_a_figure_for_each_budget() {
     let arguments = ["--running=1", "--jobs=1", "--pods=8", "--seconds=1"];
-    // This is the name of the experiment in the releases.
-    let Some(dense) = run_on_kubernetes_node("footprint", &arguments) else { return };
+    let Some(dense) = run_on_kubernetes_node("dense", &arguments) else { return };
     assert_budgets_are_measured(&dense);
     let [heap, resident] = ["heap", "resident"].map(|column| figure(&dense, "pods-api", column));
     assert!(heap > 0.0 && heap < resident, "{dense}");

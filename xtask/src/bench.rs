@@ -9,7 +9,6 @@ use std::time::{Instant, SystemTime};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use clap::builder::PossibleValue;
 
 use crate::package::{DIST, Platform};
 use crate::release;
@@ -41,7 +40,7 @@ const EXPERIMENTS: [(&str, bool); 14] = [
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Experiments to run. Results of the others from the same day are kept [default: all].
-    #[arg(value_parser = EXPERIMENTS.map(|(name, _)| with_former_name(name)))]
+    #[arg(value_parser = EXPERIMENTS.map(|(name, _)| name))]
     experiments: Vec<String>,
     /// Take less than half of the time. Shows large changes, but is not precise enough to publish.
     #[arg(long)]
@@ -60,8 +59,7 @@ pub(crate) struct Arguments {
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let is_root = rustix::process::geteuid().is_root();
     let is_wanted = |name: &'static str| {
-        arguments.experiments.is_empty()
-            || arguments.experiments.iter().any(|wanted| with_former_name(name).matches(wanted, false))
+        arguments.experiments.is_empty() || arguments.experiments.iter().any(|wanted| wanted == name)
     };
     setup::ensure(Purpose::Bench)?;
     if is_root && is_wanted("detect") {
@@ -129,11 +127,6 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let reported = status(&mut report)?;
     Ok(exit_code(if reported.success() { failed.unwrap_or(reported) } else { reported }))
-}
-
-/// An experiment also runs under the name that it has in the releases.
-fn with_former_name(name: &'static str) -> PossibleValue {
-    PossibleValue::new(name).aliases((name == "dense").then_some("footprint"))
 }
 
 fn bench() -> Command {

@@ -51,7 +51,7 @@ enum Command {
     Cluster(cluster::Arguments),
     /// Runs every test.
     Test(test::Arguments),
-    /// Tests upgrades from the earlier releases, and rollbacks to them. Builds them first.
+    /// Tests the upgrade from the last release, and the rollback to it. Builds that release first.
     Upgrade,
     /// Checks on a real node with random faults that no client has a wrong pod, and that the server does not
     /// grow.
@@ -86,7 +86,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => run::execute(&arguments),
         Command::Cluster(arguments) => cluster::execute(&arguments),
         Command::Test(arguments) => test::execute(&arguments),
-        Command::Upgrade => upgrade::run(&release::RELEASES, None).map(|()| ExitCode::SUCCESS),
+        Command::Upgrade => upgrade::run(None).map(|()| ExitCode::SUCCESS),
         Command::Soak(arguments) => soak::execute(&arguments),
         Command::Check(arguments) => check::execute(&arguments),
         Command::Schema(arguments) => schema::execute(&arguments).map(|()| ExitCode::SUCCESS),

@@ -21,8 +21,8 @@ pub(super) struct ExperimentCommand<O: clap::Args> {
     #[arg(long)]
     commit: Option<String>,
     /// The pods-api of the last release, with which `compare` compares CPU times, and `kernel` the memory.
-    #[arg(long = "release", alias = "last-release", value_name = "PROGRAM")]
-    releases: Vec<PathBuf>,
+    #[arg(long, value_name = "PROGRAM")]
+    release: Option<PathBuf>,
     /// Measure less, in a fraction of the time.
     #[arg(long)]
     quick: bool,
@@ -39,11 +39,7 @@ impl<O: clap::Args> ExperimentCommand<O> {
         &self,
         experiment: impl FnOnce(&O, &ExperimentSetup) -> anyhow::Result<Experiment>,
     ) -> anyhow::Result<()> {
-        let setup = ExperimentSetup::new(
-            self.ours.as_deref(),
-            self.releases.last().map(PathBuf::as_path),
-            self.quick,
-        )?;
+        let setup = ExperimentSetup::new(self.ours.as_deref(), self.release.as_deref(), self.quick)?;
         // Call this before the experiment pins this thread to one CPU, which would then be the only one it
         // sees.
         let machine = Machine::this()?;

@@ -64,7 +64,6 @@ enum DevelopmentCommand {
     /// Compare pods-api with the kubelet on a Kubernetes node with many pods. Needs root.
     Cluster(ExperimentCommand<ClusterOptions>),
     /// Measure what pods-api costs a Kubernetes node with many running pods and short jobs. Needs root.
-    #[command(alias = "footprint")]
     Dense(ExperimentCommand<DenseOptions>),
     /// Compare pods-api with the API server, both with many informers. Needs root.
     Informers(ExperimentCommand<InformerOptions>),

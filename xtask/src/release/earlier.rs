@@ -1,4 +1,4 @@
-//! Builds the released versions of pods-api from their commits, for the tests of upgrades.
+//! Builds the last release of pods-api from its commit, for the tests of upgrades and for the bench.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,30 +11,31 @@ use crate::cache;
 use crate::package::DIST;
 use crate::shell::{cargo, in_root, run, say, target};
 
-/// The commit of each release, the oldest first.
-pub(crate) const RELEASES: [&str; 10] = [
+/// The commit of each release, the oldest first. `pods-api/tests/release` has what each has stored.
+const RELEASES: [&str; 11] = [
     "90467359", "2a2dcc82", "7e07f903", "a08bc7b2", "0e819b4d", "79a6ac89", "9ffc2682", "1fd2d097",
-    "338d7729", "4f325aea",
+    "338d7729", "4f325aea", "9989518a",
 ];
 
-/// Returns a directory with the program `pods-api` and the directory `deploy` of a release. Creates it if it
-/// is missing.
-pub(crate) fn files(commit: &str) -> Result<PathBuf> {
-    build(commit, &cache_directory().join("releases"), "dev", "debug")
+pub(super) const LAST: &str = RELEASES[RELEASES.len() - 1];
+
+/// Returns a directory with the program `pods-api` and the directory `deploy` of the last release. Creates it
+/// if it is missing.
+pub(crate) fn last_files() -> Result<PathBuf> {
+    build(&cache_directory().join("releases"), "dev", "debug")
 }
 
 /// Returns the program of the last release, with optimisation.
 pub(crate) fn last_optimised() -> Result<PathBuf> {
-    let commit = RELEASES[RELEASES.len() - 1];
-    Ok(build(commit, &cache_directory().join("releases/optimised"), DIST, DIST)?.join("pods-api"))
+    Ok(build(&cache_directory().join("releases/optimised"), DIST, DIST)?.join("pods-api"))
 }
 
-fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<PathBuf> {
-    let kept = parent.join(commit);
+fn build(parent: &Path, profile: &str, output: &str) -> Result<PathBuf> {
+    let kept = parent.join(LAST);
     if !kept.is_dir() {
-        say(format_args!("building the release {commit}, which takes some minutes, once"));
+        say(format_args!("building the release {LAST}, which takes some minutes, once"));
         cache::keep(&kept, |scratch, files| {
-            let source = unpack(commit, scratch)?;
+            let source = unpack(scratch)?;
             let built = scratch.join("target");
             let wrapper = scratch.join("env");
             let mut build = cargo();
@@ -42,12 +43,6 @@ fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<Pat
             // It shares the compiled dependencies with the version under test.
             let shared = std::env::var_os("CARGO_BUILD_BUILD_DIR").map_or_else(target, PathBuf::from);
             build.env("CARGO_BUILD_BUILD_DIR", shared).env("CARGO_INCREMENTAL", "0");
-            build.args([
-                // Up to 0.6.0, `release` has the settings of this profile.
-                "--config=profile.dist.inherits='release'",
-                "--config=profile.dev.package.'*'.debug=false",
-                "--config=profile.dev.build-override.debug=false",
-            ]);
             // Cargo could take the crates of one version for those of another. But their file names depend on
             // the path of this wrapper.
             symlink("/usr/bin/env", &wrapper).context("creating a wrapper for the compiler")?;
@@ -61,11 +56,11 @@ fn build(commit: &str, parent: &Path, profile: &str, output: &str) -> Result<Pat
     Ok(kept)
 }
 
-/// Writes the sources of a release into a new directory below `scratch`, and returns that.
-pub(super) fn unpack(commit: &str, scratch: &Path) -> Result<PathBuf> {
+/// Writes the sources of the last release into a new directory below `scratch`, and returns that.
+pub(super) fn unpack(scratch: &Path) -> Result<PathBuf> {
     let archive = scratch.join("source.tar");
     let source = scratch.join("source");
-    run(in_root("git").args(["archive", "--prefix=source/", "--output"]).arg(&archive).arg(commit))
+    run(in_root("git").args(["archive", "--prefix=source/", "--output"]).arg(&archive).arg(LAST))
         .context("the repository lacks the commit of the release; run `git fetch --unshallow`")?;
     run(in_root("tar").arg("-xf").arg(&archive).arg("-C").arg(scratch))?;
     Ok(source)

@@ -1,17 +1,21 @@
 //! Checks that programs in Rust and Go that compile with the last release still do.
+//!
+//! The crate `pods-api` is a program, so it is not checked.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
 
-use super::earlier::{RELEASES, unpack};
+use super::earlier::{LAST, unpack};
 use super::libraries::go_module;
 use crate::setup::{self, Purpose};
 use crate::shell::{self, cargo, in_root, read_output, root, say, status, target};
 
-const CRATES: [&str; 4] = ["pods_api", "pods_api_client", "pods_api_common", "pods_api_proto"];
+const CRATES: [&str; 3] = ["pods_api_client", "pods_api_common", GENERATED_CRATE];
+const GENERATED_CRATE: &str = "pods_api_proto";
 const APIDIFF: &str = "golang.org/x/exp/cmd/apidiff@v0.0.0-20261009195045-ca0d7ba23607";
 
 /// Only rustdoc gets the variable that its JSON needs. If cargo had it, all dependencies would be checked
@@ -32,9 +36,8 @@ pub(crate) fn install_semver_checks() -> Result<()> {
 /// Compares each library, also after a failure.
 pub(super) fn run() -> Result<()> {
     setup::ensure(Purpose::Interfaces)?;
-    let [.., last] = RELEASES;
     let scratch = tempfile::tempdir().context("creating a scratch directory")?;
-    let released = unpack(last, scratch.path())?;
+    let released = unpack(scratch.path())?;
     let mut broken = Vec::new();
     if breaks_go(&released, scratch.path())? {
         broken.push("the Go library");
@@ -54,7 +57,7 @@ pub(super) fn run() -> Result<()> {
     }
     ensure!(
         broken.is_empty(),
-        "programs for the release {last} break with {}; undo the changes above",
+        "programs for the release {LAST} break with {}; undo the changes above",
         broken.join(", ")
     );
     Ok(())
@@ -78,12 +81,29 @@ fn describe_crates(workspace: &Path, output: &Path) -> Result<()> {
         .env("CARGO_TARGET_DIR", target())
         .env("RUSTDOC", rustdoc)
         .env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
-    shell::run(doc.args(["doc", "--locked", "--workspace", "--lib", "--examples", "--no-deps"]))?;
+    doc.args(["doc", "--locked", "--lib", "--no-deps"]);
+    shell::run(doc.args(CRATES.map(|name| format!("--package={}", name.replace('_', "-")))))?;
     for name in CRATES {
         let file = format!("{name}.json");
         fs::copy(written.join(&file), output.join(&file)).with_context(|| format!("copying {file}"))?;
     }
-    Ok(())
+    let_types_grow(&output.join(format!("{GENERATED_CRATE}.json")))
+}
+
+/// Marks each type in the JSON of rustdoc as `non_exhaustive`. Generated types follow their schema, so a new
+/// field or value must not count as a break.
+fn let_types_grow(file: &Path) -> Result<()> {
+    let text = fs::read(file).with_context(|| format!("reading {}", file.display()))?;
+    let mut description: Value = serde_json::from_slice(&text)?;
+    let items = description["index"].as_object_mut().context("the JSON of rustdoc has no index")?;
+    for item in items.values_mut() {
+        let is_type = ["struct", "enum"].iter().any(|kind| item["inner"].get(kind).is_some());
+        if is_type {
+            let attributes = item["attrs"].as_array_mut().context("a type has no list of attributes")?;
+            attributes.push("non_exhaustive".into());
+        }
+    }
+    fs::write(file, description.to_string()).with_context(|| format!("writing {}", file.display()))
 }
 
 fn breaks_go(released: &Path, scratch: &Path) -> Result<bool> {

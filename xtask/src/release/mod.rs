@@ -14,7 +14,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use pods_api_testnode::architecture;
 
-pub(crate) use self::earlier::{RELEASES, files, last_optimised};
+pub(crate) use self::earlier::{last_files, last_optimised};
 pub(crate) use self::interfaces::install_semver_checks;
 use crate::debian::Release;
 use crate::setup::{self, Purpose};
@@ -57,11 +57,8 @@ enum Step {
     Arm64,
     /// Adds the Go library to agents with the oldest and the newest client-go.
     Libraries,
-    /// Tests upgrades from the releases before the last one, and rollbacks. This is the first step of
-    /// --scheduled.
-    Older,
     /// Runs the packaged program on the largest supported node, in virtual machines with full preemption.
-    /// They need 14 GiB.
+    /// They need 14 GiB. This is the first step of --scheduled.
     Dense,
     /// Tests with containerd 1.7 and 2.x, with CRI-O, and with more versions of Kubernetes.
     Runtimes,
@@ -116,7 +113,7 @@ fn run_steps(
     run: impl Fn(Step) -> Result<Outcome>,
 ) -> (Vec<String>, ExitCode) {
     let mut steps = Step::value_variants().to_vec();
-    steps.retain(|step| only.contains(step) || only.is_empty() && (*step >= Step::Older) == is_scheduled);
+    steps.retain(|step| only.contains(step) || only.is_empty() && (*step >= Step::Dense) == is_scheduled);
     let mut summary = Vec::new();
     let mut code = ExitCode::SUCCESS;
     for (number, step) in (1..).zip(&steps) {
@@ -143,11 +140,9 @@ fn run_steps(
 
 impl Step {
     fn run(self, package: &package::Arguments) -> Result<Outcome> {
-        let [older @ .., last] = RELEASES;
         match self {
             Self::Advisories => return check_advisories(),
             Self::Upgrade
-            | Self::Older
             | Self::Registry
             | Self::Runtimes
             | Self::Status
@@ -162,8 +157,7 @@ impl Step {
                 return Ok(Outcome::Skipped("it needs root"));
             }
             Self::Interfaces => interfaces::run()?,
-            Self::Upgrade => upgrade::run(&[last], Some(&package.files()?.find(".tar")?))?,
-            Self::Older => upgrade::run(&older, None)?,
+            Self::Upgrade => upgrade::run(Some(&package.files()?.find(".tar")?))?,
             Self::Registry => check_registry(&package.files()?)?,
             Self::Runtimes => test::run_with_other_runtimes()?,
             Self::Status => test::run_generated_pods()?,

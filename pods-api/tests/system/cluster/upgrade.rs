@@ -1,5 +1,5 @@
-//! Upgrades from a release, and rollbacks to it. These tests need its program, so only `cargo xtask upgrade`
-//! runs them.
+//! Upgrades from the last release, and rollbacks to it. These tests need its program, so only
+//! `cargo xtask upgrade` runs them.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -37,11 +37,6 @@ const READ_PINS: &str = r#"cd /sys/fs/bpf/pods-api; test -e pods_events
 /// The program of the release, or its directory `deploy`.
 fn released(name: &str) -> PathBuf {
     Path::new(&std::env::var_os("PODS_API_TEST_RELEASE").expect("run cargo xtask upgrade")).join(name)
-}
-
-/// Whether this is the first release, which has no chart, no handover and no moved agents.
-fn is_first_release() -> bool {
-    released("").ends_with("90467359")
 }
 
 fn released_version() -> String {
@@ -213,26 +208,24 @@ fn each_version_opens_the_state_of_the_other() {
     fs::write(node.path("/etc/kubernetes/pods-api.conf"), KUBECONFIG).unwrap();
     fs::write(node.path(STATE).join("revision"), FAR_AHEAD).unwrap();
 
-    let agent = (!is_first_release()).then(|| create_agent(&node));
-    let answers = |node: &TestNode| agent.as_ref().map(|token| expect_answers(node, token));
+    let agent = create_agent(&node);
 
     // With the kubelet's credentials, the API server reviews a token. A service account may read the keys.
     let (reviewed, signed) = (token(&node), token(&node));
     with_server(&mut node, &release, &[], |node| expect_pods(node, Some(&reviewed), &pods));
-    let (first_answers, mut first) = with_server(&mut node, &release, &AS_ACCOUNT, |node| {
-        (answers(node), expect_pods(node, Some(&signed), &pods))
+    let first_answers = with_server(&mut node, &release, &AS_ACCOUNT, |node| {
+        let answers = expect_answers(node, &agent);
+        expect_pods(node, Some(&signed), &pods);
+        answers
     });
-    if released_version() != "0.1.0" {
-        first = crash_with_journal(&mut node, &release, &AS_ACCOUNT, &pods);
-    }
-    let mut files = vec![
+    let first = crash_with_journal(&mut node, &release, &AS_ACCOUNT, &pods);
+    let files = [
         ("pods.json", format!("{first:#}\n")),
         ("reviewed.token", reviewed.clone()),
         ("signed.token", signed.clone()),
+        ("agent.token", agent.clone()),
+        ("agent.json", format!("{first_answers:#}\n")),
     ];
-    if let (Some(token), Some(answers)) = (&agent, first_answers) {
-        files.extend([("agent.token", token.clone()), ("agent.json", format!("{answers:#}\n"))]);
-    }
     record(&node, &files);
 
     let (before, later) = (secrets(&node), token(&node));
@@ -242,25 +235,24 @@ fn each_version_opens_the_state_of_the_other() {
         expect_pods(node, Some(&later), &pods)
     });
     // This version writes the files for agents anew, so that the release does not read its own.
-    for name in ["agents", "discovery", "namespaces", "nodes"].into_iter().filter(|_| agent.is_some()) {
+    for name in ["agents", "discovery", "namespaces", "nodes"] {
         fs::remove_file(node.path(STATE).join(name)).unwrap();
     }
     let second_answers = with_server(&mut node, BINARY.as_ref(), &AS_ACCOUNT, |node| {
         expect_pods(node, None, &pods);
-        answers(node)
+        expect_answers(node, &agent)
     });
     crash_with_journal(&mut node, BINARY.as_ref(), &[], &pods);
     node.stop_component(Component::ControllerManager);
     node.stop_component(Component::ApiServer);
     // The kubelet would know the pods, too.
     node.stop_component(Component::Kubelet);
-    // Release 0.1.0 leaves the journal behind, which this version then finds.
     let [third, fourth] = [&*release, BINARY.as_ref()].map(|program| {
         with_server(&mut node, program, &[], |node| {
             [&reviewed, &signed, &later].iter().for_each(|token| drop(expect_pods(node, Some(token), &pods)));
             assert_eq!(
-                answers(node).map(without_node_status),
-                second_answers.clone().map(without_node_status)
+                without_node_status(expect_answers(node, &agent)),
+                without_node_status(second_answers.clone())
             );
             expect_pods(node, None, &pods)
         })
@@ -293,7 +285,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
         let revision = revision(&expect_pods(&node, None, &["web"]));
         assert!(std::mem::replace(&mut newest, revision) < revision);
         assert_eq!(*first_secrets.get_or_insert_with(|| secrets(&node)), secrets(&node));
-        assert_eq!(node.path(STATE).join("handover.sock").exists(), image == IMAGE || !is_first_release());
+        assert!(node.path(STATE).join("handover.sock").exists());
         eventually(
             &format!("the pins of the server, which has logged:\n{}", deployed::log(&node)),
             TIMEOUT,
@@ -310,63 +302,38 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     expect_server(release_image);
 
     node.kubectl(&["delete", "--cascade=foreground", "--filename", old, KUBECTL_TIMEOUT]).unwrap();
+    let released_chart = released("deploy/helm/pods-api");
+    helm(
+        &node,
+        &["install", "pods-api", released_chart.to_str().unwrap(), "--set=agents.enabled=true", "--wait"],
+    );
+    expect_server(release_image);
+    start_agent(&node);
+
     let chart = chart::path();
-    let upgrade = |chart: &Path, flags: &[&str]| {
-        helm_and_wait(
+    helm_and_wait(
+        &node,
+        &["upgrade", "pods-api", chart.to_str().unwrap(), "--reuse-values", "--rollback-on-failure"],
+    );
+    eventually("both pods to have the new image", TIMEOUT, || {
+        let images = kubectl(
             &node,
-            &[&["upgrade", "--install", "pods-api", chart.to_str().unwrap()], flags].concat(),
+            "get pods -A --selector=pods-api/endpoint -o=jsonpath={..spec.containers[0].image}",
         );
-    };
-    let handover = if is_first_release() {
-        upgrade(&chart, &[&format!("--set=kubernetesApi.enabled=true,image.tag={version}")]);
-        expect_server(release_image);
-        upgrade(&chart, &["--set=kubernetesApi.enabled=true,surge.enabled=true"]);
-        "the running server cannot hand over its sockets"
-    } else {
-        let released_chart = released("deploy/helm/pods-api");
-        helm(
-            &node,
-            &["install", "pods-api", released_chart.to_str().unwrap(), "--set=agents.enabled=true", "--wait"],
-        );
-        expect_server(release_image);
-        start_agent(&node);
-        upgrade(&chart, &["--reuse-values", "--rollback-on-failure"]);
-        eventually("both pods to have the new image", TIMEOUT, || {
-            let images = kubectl(
-                &node,
-                "get pods -A --selector=pods-api/endpoint -o=jsonpath={..spec.containers[0].image}",
-            );
-            images.split(' ').eq([IMAGE; 2]).then_some(())
-        });
-        assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
-        "took over the sockets of the running server"
-    };
+        images.split(' ').eq([IMAGE; 2]).then_some(())
+    });
+    assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
     expect_server(IMAGE);
+    let handover = "took over the sockets of the running server";
     assert!(deployed::log(&node).contains(handover));
-    if !is_first_release() {
-        expect_standby(&node, "ready to take over");
-    }
-    let has_standby = released("deploy/helm/pods-api/templates/standby.yaml").exists();
-    if !is_first_release() && !has_standby {
-        // The standby stays, although the release does not share a port that it binds itself.
-        kubectl(&node, &format!("set image -n kube-system daemonset/pods-api pods-api={release_image}"));
-        expect_server(release_image);
-        // The replacement of a deleted pod could start in time for a handover of the shared port.
-        let id = servers(&node)[0]["status"]["containerStatuses"][0]["containerID"].take();
-        let id = id.as_str().unwrap().trim_start_matches("containerd://");
-        succeed(node.command("crictl").unwrap().args(["stop", "--timeout=30", id]));
-        expect_server(release_image);
-        expect_standby(&node, "the server is older than 0.3.0");
-    }
+    expect_standby(&node, "ready to take over");
+
     helm(&node, &["rollback", "pods-api", "--force-conflicts"]);
     expect_server(release_image);
-    assert!(is_first_release() || deployed::log(&node).contains(handover));
-    if has_standby {
-        // That chart replaces a standby only when it is deleted.
-        kubectl(&node, "delete pods -n kube-system --selector=app.kubernetes.io/name=pods-api-standby");
-        expect_standby(&node, "ready to take over");
-        assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
-    }
+    assert!(deployed::log(&node).contains(handover));
+    kubectl(&node, "delete pods -n kube-system --selector=app.kubernetes.io/name=pods-api-standby");
+    expect_standby(&node, "ready to take over");
+    assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
 }
 
 /// Starts a moved pod that connects to pods-api again and again, and logs each failure.

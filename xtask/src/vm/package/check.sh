@@ -80,13 +80,6 @@ eventually serves_kubelet_path
 fails in_service touch /var/lib/kubelet/file
 rm -r /var/lib/kubelet
 
-# With the unit of release 0.1.0, which cannot use them, systemd closes the sockets.
-sed -i /^FileDescriptorStoreMax/d /usr/lib/systemd/system/pods-api.service
-systemctl daemon-reload
-[ "$(stored)" = 0 ]
-systemctl restart pods-api
-eventually serves_pod
-
 # A disabled service stays disabled.
 systemctl disable --now pods-api
 dpkg --install target/packages/*.deb
