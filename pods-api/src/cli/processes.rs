@@ -26,9 +26,7 @@ pub(super) fn visible_containers() -> Vec<Container> {
         // The PID may have been reused since the scan.
         let stat = process.stat().ok().filter(|now| now.starttime == stat.starttime)?;
         let first = FirstProcess::read(&process, &stat)?;
-        let mut container = Container::default();
-        container.id = id;
-        container.pid = stat.pid;
+        let mut container = Container { id, pid: stat.pid, ..Container::default() };
         if let Some(uid) = uid {
             container.pod_uid = uid;
             [container.mount_namespace, container.network_namespace, container.pid_namespace] =

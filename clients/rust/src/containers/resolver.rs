@@ -234,11 +234,12 @@ async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>
 
 fn convert(found: Match) -> ContainerMatch {
     let container = found.container_id.map(|id| {
-        let mut container = Container::default();
-        container.id = id.to_string();
-        container.pod_uid = found.pod.uid().to_owned();
-        found.container_name.as_deref().unwrap_or_default().clone_into(&mut container.name);
-        Arc::new(container)
+        Arc::new(Container {
+            id: id.to_string(),
+            pod_uid: found.pod.uid().to_owned(),
+            name: found.container_name.as_deref().unwrap_or_default().to_owned(),
+            ..Container::default()
+        })
     });
     ContainerMatch { pod: found.pod, container, is_removed: found.is_deleted, replaced_image: None }
 }

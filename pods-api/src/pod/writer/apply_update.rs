@@ -93,7 +93,7 @@ impl<S: EventSink> StoreWriter<S> {
             Update::Live { pods } => {
                 for (uid, live) in &pods {
                     self.static_pods.set_sandbox(uid, live.kubelet_identity());
-                    self.static_pods.set_has_containers(uid, has_containers(&**live));
+                    self.static_pods.set_has_containers(uid, has_containers(live));
                 }
                 let uids = self.live.update(pods);
                 self.sources.affected(uids)
@@ -104,7 +104,7 @@ impl<S: EventSink> StoreWriter<S> {
                 let identities = pods.iter().filter_map(|(_, live)| live.kubelet_identity());
                 self.static_pods.replace_sandboxes(identities);
                 for (uid, live) in &pods {
-                    self.static_pods.set_has_containers(uid, has_containers(&**live));
+                    self.static_pods.set_has_containers(uid, has_containers(live));
                 }
                 self.live.replace(pods, absent);
                 self.all_pods()
