@@ -21,6 +21,7 @@ mod memory;
 mod metrics;
 mod node;
 mod node_name;
+mod objects;
 mod outage;
 mod overdue;
 mod own_delays;
@@ -209,9 +210,18 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
         return Ok(());
     };
 
-    let StartedParts { admin, view, clients, pipeline } = parts;
-    let mut server =
-        Server { config, clients, pipeline, ports: sockets.ports, view, stage, store: sockets.store, admin };
+    let StartedParts { admin, view, clients, objects, pipeline } = parts;
+    let mut server = Server {
+        config,
+        clients,
+        objects,
+        pipeline,
+        ports: sockets.ports,
+        view,
+        stage,
+        store: sockets.store,
+        admin,
+    };
     let handover = server.accept(listeners).await;
     report_serving(&server, &node_name, &manifests);
     let ending = server.supervise(signal.as_mut(), handover, &corrected_name).await;

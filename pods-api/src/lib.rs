@@ -23,14 +23,15 @@
 //! | 4 | `source` | Follows the API server, the kubelet, the manifests, the container runtime and the kernel |
 //! | 5 | `service` | Admits calls, and selects the pods and fields that a caller sees |
 //! | 6 | `watch` | Sends each change to each gRPC watch, once and in order |
-//! | 7 | `access` | Identifies callers, and has their rules, shares and rate limits |
-//! | 7 | `apiserver` | The client of the API server: its credentials, its health, and lists and watches |
-//! | 7 | `state` | Saves pods and the revision for the next start |
-//! | 8 | `columns` | *Optional.* The columns of `kubectl get pods` |
-//! | 8 | `pod` | The one writer: merges the sources, and publishes snapshots |
-//! | 9 | `net` | Sockets with io_uring or epoll, and HTTP/2 |
-//! | 10 | `wire` | Pods as protobuf, JSON and YAML, and field masks |
-//! | 10 | `util` | Threads, connections to other servers, histograms, and texts for errors and durations |
+//! | 7 | `objects` | Caches the own Node and the namespaces, once a client asks for them |
+//! | 8 | `access` | Identifies callers, and has their rules, shares and rate limits |
+//! | 8 | `apiserver` | The client of the API server: its credentials, its health, and lists and watches |
+//! | 8 | `state` | Saves pods and the revision for the next start |
+//! | 9 | `columns` | *Optional.* The columns of `kubectl get pods` |
+//! | 9 | `pod` | The one writer: merges the sources, and publishes snapshots |
+//! | 10 | `net` | Sockets with io_uring or epoll, and HTTP/2 |
+//! | 11 | `wire` | Pods as protobuf, JSON and YAML, and field masks |
+//! | 11 | `util` | Threads, connections to other servers, histograms, and texts for errors and durations |
 
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
@@ -49,6 +50,7 @@ mod columns;
 pub mod config;
 #[doc(hidden)]
 pub mod net;
+mod objects;
 #[doc(hidden)]
 pub mod pod;
 mod program;

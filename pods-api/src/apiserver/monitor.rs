@@ -41,6 +41,8 @@ pub(crate) struct HealthMonitor {
     /// Starts a check, but not before `next_suspicion`.
     suspicion: Notify,
     next_suspicion: Mutex<Instant>,
+    /// The caller of [`HealthMonitor::run`] that makes the checks holds it.
+    running: tokio::sync::Mutex<()>,
     /// Each check wakes the receivers.
     pub(crate) availability: watch::Sender<Availability>,
 }
@@ -54,6 +56,7 @@ impl HealthMonitor {
             demand: Notify::new(),
             suspicion: Notify::new(),
             next_suspicion: Instant::now().into(),
+            running: tokio::sync::Mutex::default(),
             availability: watch::Sender::default(),
         }
     }
@@ -120,7 +123,10 @@ impl HealthMonitor {
     }
 
     /// Makes the checks that were started, and repeats them until an outage is over. Never returns.
+    ///
+    /// Each part that needs checks calls this. Only one call makes them at a time.
     pub(crate) async fn run(&self) {
+        let _running = self.running.lock().await;
         // For how long after a check a suspicion starts no other one.
         let mut pause = MIN_PAUSE;
         loop {

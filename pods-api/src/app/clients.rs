@@ -27,7 +27,7 @@ use crate::util::blocking::Blocking;
 use crate::watch::Hub;
 
 /// How long calls may take to end after a stop signal.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For how much of that time a lookup may still wait for its pod. It does not end at once, because the pods
 /// stay current, and not every client repeats a call.

@@ -32,7 +32,7 @@ pub(super) struct KubernetesEndpoint {
 pub(super) struct TcpAddresses {
     pub(super) all: Vec<NetworkAddress>,
     /// Serves agents at the address for TLS, if there is one.
-    proxy: Option<Arc<AgentProxy>>,
+    pub(super) proxy: Option<Arc<AgentProxy>>,
 }
 
 /// Prepares the TCP addresses. Reads keys and credentials that can belong to other users, so this runs before
@@ -63,7 +63,13 @@ fn tls_addresses(
 
     let monitor = access.clone().monitor();
     let cluster = (node.name.clone(), node.facts.subscribe());
-    let proxy = Arc::new(AgentProxy::new(monitor.clone(), cluster, state, authority.certificate()));
+    let proxy = Arc::new(AgentProxy::new(
+        monitor.clone(),
+        cluster,
+        node.objects.clone(),
+        state,
+        authority.certificate(),
+    ));
     let authenticator = access.authenticator(state)?.with_health(monitor);
     let files = ClientFiles::new(socket, state.clone()).with_caveat(caveat);
 

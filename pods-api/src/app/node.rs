@@ -13,6 +13,7 @@ use super::node_name::{CorrectedName, NameCheck, SavedName};
 use crate::apiserver::credentials::{Credentials, Discovery, host_name, node_name};
 use crate::config::Config;
 use crate::net::transport::{Listener, OtherServer};
+use crate::objects::ClusterObjects;
 use crate::pod::{ClusterFacts, NodeName, PodPool, SourceId};
 use crate::source::manifest::{ManifestLocation, find_manifests};
 use crate::state::{SavedPods, SecretsOwner};
@@ -34,6 +35,8 @@ pub(super) struct LocalNode {
     /// `None` if the user has named the node, or the credentials did at the start.
     pub(super) name_check: Option<NameCheck>,
     pub(super) facts: watch::Sender<ClusterFacts>,
+    /// Its Node and the namespaces, once a client has asked for them.
+    pub(super) objects: Arc<ClusterObjects>,
     /// Whether a kubelet serves its Pods API, or did so before it stopped.
     has_kubelet_socket: bool,
 }
@@ -68,6 +71,7 @@ impl LocalNode {
             api_server,
             name_check: None,
             facts: watch::Sender::default(),
+            objects: Arc::new(ClusterObjects::new(config.state_directory.as_deref())),
             has_kubelet_socket,
         })
     }

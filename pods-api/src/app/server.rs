@@ -13,6 +13,7 @@ use super::handover::outgoing::{self, HandoverSocket, OfferingServer, Successor}
 use super::health::is_service_of_systemd;
 use super::malloc::{FreeMemory, return_free_pages};
 use super::node_name::CorrectedName;
+use super::objects::ObjectTasks;
 use super::pipeline::Pipeline;
 use super::socket_store::SocketStore;
 use super::sockets::{Listeners, Ports};
@@ -31,6 +32,7 @@ use crate::util::supervisor::{self, supervised};
 pub(super) struct Server<'a> {
     pub(super) config: &'a Config,
     pub(super) clients: ClientServer,
+    pub(super) objects: ObjectTasks,
     pub(super) pipeline: Pipeline,
     pub(super) ports: Ports,
     pub(super) view: Arc<StatusView>,
@@ -71,6 +73,7 @@ impl Server<'_> {
             state::remove_unfinished_files(directory);
         }
         self.pipeline.sources.start_saving();
+        self.objects.start();
         let handover = HandoverSocket::bind(self.config);
         saved_rules::save(self.config);
 
@@ -175,7 +178,7 @@ impl Server<'_> {
     /// Leaves the state directory and the sockets to a new server, and stops all threads.
     async fn hand_over(mut self, successor: Successor) {
         // This can wait for the disk, and clients are still served meanwhile.
-        self.clients.finish_saving().await;
+        join(self.clients.finish_saving(), self.objects.finish_saving()).await;
         Blocking::Disk.run(state::stop_writing).await;
 
         self.stage.set(Stage::Replaced);
@@ -222,8 +225,8 @@ impl Server<'_> {
     }
 
     /// Stops the clients first, so that calls can end while the pods are still there.
-    async fn finish(self, admin: Option<AdminThread>) {
-        let drained = self.clients.finish(&self.pipeline.hub).await;
+    async fn finish(mut self, admin: Option<AdminThread>) {
+        let (drained, ()) = join(self.clients.finish(&self.pipeline.hub), self.objects.finish_saving()).await;
         if let Some(admin) = admin {
             admin.finish();
         }

@@ -207,7 +207,13 @@ impl Standby<'_> {
         let authority = CertificateAuthority::read(&self.authority())?.for_node(&node.name);
         let cluster = (node.name.clone(), node.facts.subscribe());
         let monitor = access.clone().monitor();
-        let proxy = AgentProxy::new(monitor.clone(), cluster, &tls.state_directory, authority.certificate());
+        let proxy = AgentProxy::new(
+            monitor.clone(),
+            cluster,
+            node.objects.clone(),
+            &tls.state_directory,
+            authority.certificate(),
+        );
         let (proxy, api) = proxy.into_standby(policy, descriptors::make_room(config));
         let authenticator = access.clone().authenticator(&tls.state_directory)?.with_health(monitor);
         Ok(StandbyConnections::start((tls.address.ip(), &authority), authenticator, api, proxy)?)

@@ -14,6 +14,7 @@ use super::clients::ClientServer;
 use super::handover::incoming::{self, NewServer};
 use super::kubernetes::{self, TcpAddresses};
 use super::node::LocalNode;
+use super::objects::ObjectTasks;
 use super::pipeline::Pipeline;
 use super::socket_store::SocketStore;
 use super::sockets::{Listeners, NamedSockets, Ports};
@@ -71,6 +72,7 @@ pub(super) struct StartedParts {
     pub(super) admin: Option<AdminThread>,
     pub(super) view: Arc<StatusView>,
     pub(super) clients: ClientServer,
+    pub(super) objects: ObjectTasks,
     pub(super) pipeline: Pipeline,
 }
 
@@ -156,6 +158,7 @@ impl StartedParts {
         stage: &Arc<SharedStage>,
     ) -> Result<Self, AppError> {
         let Prepared { node, addresses, ebpf, programs, shares, resources } = prepared;
+        let objects = ObjectTasks::new(&node, &addresses);
         let pipeline = Pipeline::start(config, node, programs, config.limits.bytes)?;
         let clients = ClientServer::start(config, shares, resources, &pipeline, addresses).await?;
 
@@ -171,7 +174,7 @@ impl StartedParts {
             }
             None => None,
         };
-        Ok(Self { admin, view, clients, pipeline })
+        Ok(Self { admin, view, clients, objects, pipeline })
     }
 
     /// Waits until this server should accept connections, and returns the UNIX sockets for that. Returns

@@ -6,10 +6,10 @@ use http::{HeaderValue, Request};
 use super::accounts::AgentView;
 use super::event_start::EventStart;
 use super::forward::request_head;
-use super::objects::{ObjectCache, ObjectKind, decode};
 use super::route::{Route, RouteContext};
 use super::target::RequestTarget;
 use crate::apiserver::{Event, MediaType, WatchEvent, read_event};
+use crate::objects::{ObjectCache, ObjectKind, decode};
 use crate::pod::Revision;
 
 /// Routes a request, and checks that it gets past no access rule, and is forwarded with only the verified
@@ -58,7 +58,7 @@ pub fn apply_events(text: &[u8]) {
         assert!(cut.is_none() || cut == whole, "the start of an event has another version than the event");
     }
 
-    let cache = ObjectCache::new(ObjectKind::Namespace, "".as_ref());
+    let cache = ObjectCache::new(ObjectKind::Namespace, None);
     for line in text.split(|byte| *byte == b'\n') {
         if let Ok(WatchEvent::Changed(object) | WatchEvent::Deleted(object)) =
             read_event(MediaType::Json, &line.to_vec().into())

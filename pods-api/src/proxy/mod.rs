@@ -57,7 +57,6 @@ use connection::AgentConnection;
 use directory::AccountDirectory;
 use discovery_copies::DiscoveryCopies;
 use host_aliases::HostAliases;
-use objects::{ObjectCache, ObjectKind};
 use plan::{CacheState, ClusterState, Plan, Read};
 
 use crate::api::kubernetes::agents::{AgentSession, ServeAgents};
@@ -67,6 +66,7 @@ use crate::api::kubernetes::network::Identified;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::apiserver::{Availability, Health, HealthMonitor};
+use crate::objects::ClusterObjects;
 use crate::pod::injection::VIEW_LABEL;
 use crate::pod::{ClusterFacts, NodeName};
 use crate::util::lock;
@@ -75,13 +75,12 @@ use crate::util::supervisor::supervised;
 /// What requests of agents are answered from.
 pub(crate) struct AgentProxy {
     node_name: NodeName,
-    api_server: Arc<HealthMonitor>,
+    pub(crate) api_server: Arc<HealthMonitor>,
     facts: watch::Receiver<ClusterFacts>,
     /// [`AgentProxy::run`] keeps it current. Watches wait for changes.
     cache: watch::Sender<CacheState>,
     accounts: Accounts,
-    node: ObjectCache,
-    namespaces: ObjectCache,
+    objects: Arc<ClusterObjects>,
     discovery: DiscoveryCopies,
     mirrors: Arc<Mirrors>,
     directory: AccountDirectory,
@@ -102,6 +101,7 @@ impl AgentProxy {
     pub(crate) fn new(
         api_server: Arc<HealthMonitor>,
         (node_name, facts): (NodeName, watch::Receiver<ClusterFacts>),
+        objects: Arc<ClusterObjects>,
         state_directory: &Path,
         authority: &str,
     ) -> Self {
@@ -111,8 +111,7 @@ impl AgentProxy {
             facts: facts.clone(),
             cache: watch::Sender::default(),
             accounts: Accounts::new(state_directory),
-            node: ObjectCache::new(ObjectKind::Node, state_directory),
-            namespaces: ObjectCache::new(ObjectKind::Namespace, state_directory),
+            objects,
             discovery: DiscoveryCopies::new(state_directory),
             mirrors: Arc::new(Mirrors::new(facts, state_directory)),
             directory: AccountDirectory::new(state_directory, authority),
@@ -132,8 +131,6 @@ impl AgentProxy {
                 () = supervised("health of the API server", self.api_server.run()) => {}
                 () = supervised("freshness of the cache", self.follow_freshness()) => {}
                 () = supervised("checks after a lost watch", self.check_with_source()) => {}
-                () = supervised("Node", self.node.follow(&self.api_server, self.facts.clone())) => {}
-                () = supervised("namespaces", self.namespaces.follow(&self.api_server, self.facts.clone())) => {}
                 () = supervised("directory of agents", self.directory.keep_current(&self.api_server, &api)) => {}
                 () = supervised("host aliases", self.host_aliases.keep_checked(&api.service.store)) => {}
             }
@@ -147,8 +144,6 @@ impl AgentProxy {
             let _saving = self.is_saving_over.subscribe();
             tokio::join!(
                 self.accounts.keep_saved(is_set(&self.is_saving_over)),
-                self.node.keep_saved(is_set(&self.is_saving_over)),
-                self.namespaces.keep_saved(is_set(&self.is_saving_over)),
                 self.discovery.keep_saved(is_set(&self.is_saving_over)),
                 self.mirrors.keep_saved(is_set(&self.is_saving_over)),
             );
@@ -170,13 +165,6 @@ impl AgentProxy {
             agent.mode.borrow().state(),
             ClusterState { cache: *self.cache.borrow(), health, is_outage },
         )
-    }
-
-    fn objects(&self, kind: ObjectKind) -> &ObjectCache {
-        match kind {
-            ObjectKind::Node => &self.node,
-            ObjectKind::Namespace => &self.namespaces,
-        }
     }
 }
 
@@ -226,8 +214,6 @@ impl ServeAgents for AgentProxy {
             });
         }
 
-        self.node.restore();
-        self.namespaces.restore();
         self.discovery.restore();
         self.mirrors.restore();
         Box::pin(self.run(api, stop))

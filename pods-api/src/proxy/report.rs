@@ -9,8 +9,10 @@ use super::account::{Account, AnswerPlace, Traffic};
 use super::accounts::{AgentPod, AgentView};
 use super::host_aliases::AliasFailure;
 use super::mode::{MODE_ANNOTATION, ModeAnnotation};
+use super::objects;
 use super::plan::{CacheState, Read, Reason, Source, Subject};
 use super::{AgentProxy, VIEW_LABEL, lock};
+use crate::objects::ObjectKind;
 use crate::pod::injection::Injection;
 use crate::pod::{Record, Snapshot};
 use crate::service::{CheckState, ReadinessCheck};
@@ -78,8 +80,8 @@ impl AgentProxy {
             self.api_server.health().problem(),
             is_stale.then(|| "the cache is stale; see the check source/apiserver".to_owned()),
             self.directory.problem(),
-            self.node.problem(),
-            self.namespaces.problem(),
+            objects::problem(self.objects.get(ObjectKind::Node)),
+            objects::problem(self.objects.get(ObjectKind::Namespace)),
         ];
         problems.into_iter().flatten().collect()
     }

@@ -6,12 +6,13 @@ use http::{Method, Request};
 
 use super::accounts::AgentView;
 use super::attributes::Attributes;
-use super::objects::{ObjectKind, ObjectQuery, ObjectRequest};
+use super::objects::{ObjectQuery, ObjectRequest};
 use super::target::RequestTarget;
 use crate::api::kubernetes::form::{Encoding, Form};
 use crate::api::kubernetes::options::ListOptions;
 use crate::api::kubernetes::request::ApiRequest;
 use crate::api::kubernetes::status::KubernetesStatus;
+use crate::objects::ObjectKind;
 use crate::pod::NodeName;
 
 /// What the route depends on, besides the request.

@@ -13,6 +13,7 @@ use crate::api::kubernetes::answer::json_response;
 use crate::api::kubernetes::request::ApiRequest;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::timeline::PodKey;
+use crate::objects::{ObjectKind, ObjectsState};
 use crate::pod::Namespace;
 use crate::proxy::account::AnswerPlace;
 use crate::proxy::accounts::AgentView;
@@ -20,7 +21,7 @@ use crate::proxy::attributes::Attributes;
 use crate::proxy::authorize::Authorization;
 use crate::proxy::discovery_copies::DiscoveryKey;
 use crate::proxy::events::{WatchEnding, ending_with};
-use crate::proxy::objects::{ObjectKind, ObjectQuery, ObjectRequest, ObjectsState};
+use crate::proxy::objects::{ObjectQuery, ObjectRequest};
 use crate::proxy::plan::{Coverage, Read, Source, Version};
 use crate::proxy::route::{PodScope, Route};
 
@@ -79,7 +80,8 @@ impl Exchange<'_> {
                 }
                 let is_exact = self.wait_for_objects(&request).await;
                 let coverage = if is_exact { Coverage::Exact } else { Coverage::Outdated };
-                let response = self.proxy.objects(request.kind).answer(request).map(json_response);
+                let cache = self.proxy.objects.get(request.kind);
+                let response = request.answer(cache).map(json_response);
                 Ok(CacheLookup::of_response(authorization, coverage, response))
             }
             Route::Discovery => {
@@ -219,9 +221,10 @@ impl Exchange<'_> {
     /// Returns true if the cache then answers the request as well as the API server would, and false if its
     /// answer may be outdated.
     async fn wait_for_objects(&self, request: &ObjectRequest) -> bool {
-        let cache = self.proxy.objects(request.kind);
-        let state = cache.start(&self.agent.node).await;
-        if cache.lacks_history_for(request) {
+        let cache = self.proxy.objects.get(request.kind);
+        cache.start(&self.agent.node);
+        let state = cache.until_started().await;
+        if request.lacks_history_in(cache) {
             return false;
         }
 

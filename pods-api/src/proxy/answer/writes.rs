@@ -10,9 +10,9 @@ use tokio::time::{Instant, timeout_at};
 use super::{Answer, Exchange};
 use crate::api::kubernetes::pod_json::Dialect;
 use crate::api::kubernetes::timeline::PodKey;
+use crate::objects::{ObjectCache, ObjectKind};
 use crate::proxy::body::read_up_to;
 use crate::proxy::lock;
-use crate::proxy::objects::ObjectCache;
 use crate::proxy::own_writes::{OwnWrite, WriteEffect, read_object};
 use crate::wire::Mask;
 
@@ -102,7 +102,8 @@ impl Exchange<'_> {
 
     /// Whether the cache shows the effect of a write.
     fn is_copied(&self, write: &OwnWrite) -> bool {
-        let cache = if write.resource == "nodes" { &self.proxy.node } else { &self.proxy.namespaces };
+        let kind = if write.resource == "nodes" { ObjectKind::Node } else { ObjectKind::Namespace };
+        let cache = self.proxy.objects.get(kind);
         match &write.awaited {
             Some(WriteEffect::Version(version)) => cache.version() >= *version,
             Some(WriteEffect::RemovedAfter(version)) => {

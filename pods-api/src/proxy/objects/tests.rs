@@ -5,13 +5,14 @@ use serde_json::{Value, json};
 use super::*;
 use crate::api::kubernetes::options::StartAt;
 use crate::apiserver::{Event, ResourceVersion};
+use crate::objects::decode;
 
 fn namespace(name: &str, version: u64, team: &str) -> Value {
     let metadata = json!({"name": name, "resourceVersion": version.to_string(), "labels": {"team": team}});
     json!({"metadata": metadata, "status": {"phase": "Active"}})
 }
 
-fn read(object: &Value) -> std::sync::Arc<ClusterObject> {
+fn read(object: &Value) -> Arc<ClusterObject> {
     decode(object.to_string().as_bytes(), &ObjectsByName::new()).unwrap()
 }
 
@@ -25,8 +26,8 @@ fn change(cache: &ObjectCache, kind: &str, object: &Value) {
 
 /// The namespaces `a` of the team `red` and `b` of the team `blue`, at version 10.
 fn cache() -> ObjectCache {
-    let cache = ObjectCache::new(ObjectKind::Namespace, tempfile::tempdir().unwrap().path());
-    cache.cached.send_modify(|cached| cached.state = ObjectsState::Current);
+    let cache = ObjectCache::new(ObjectKind::Namespace, None);
+    cache.apply(Event::Watching);
     list(&cache, 10, &[namespace("a", 3, "red"), namespace("b", 4, "blue")]);
     cache
 }
@@ -44,13 +45,13 @@ fn request(query: ObjectQuery, labels: &str) -> ObjectRequest {
 }
 
 async fn answer(cache: &ObjectCache, request: ObjectRequest) -> Option<Value> {
-    let body = cache.answer(request)?;
+    let body = request.answer(cache)?;
     Some(serde_json::from_slice(&axum::body::to_bytes(body, usize::MAX).await.unwrap()).unwrap())
 }
 
 fn watch(cache: &ObjectCache, start: StartAt, labels: &str) -> BodyDataStream {
     let query = ObjectQuery::Watch(WatchParameters { start, has_bookmarks: true, timeout: None });
-    cache.answer(request(query, labels)).unwrap().into_data_stream()
+    request(query, labels).answer(cache).unwrap().into_data_stream()
 }
 
 /// The events that a watch has now: their types with the resource version, or with the code of an error.
@@ -140,18 +141,9 @@ async fn object_is_watched_from_its_own_version_and_leaves_with_its_last_selecte
     let start = StartAt::After(Revision(3));
     let query = ObjectQuery::Watch(WatchParameters { start, has_bookmarks: false, timeout: None });
     let of_one = ObjectRequest { name: Some("a".to_owned()), ..request(query, "team=red") };
-    let mut watch = cache.answer(of_one).unwrap().into_data_stream();
+    let mut watch = of_one.answer(&cache).unwrap().into_data_stream();
     change(&cache, "MODIFIED", &namespace("a", 11, "blue"));
     let event: Value = serde_json::from_slice(&watch.next().await.unwrap().unwrap()).unwrap();
     assert_eq!(event["type"], "DELETED");
     assert_eq!(event["object"]["metadata"], namespace("a", 11, "red")["metadata"]);
-}
-
-#[test]
-fn objects_in_the_first_format_are_read_and_written() {
-    let object = json!({"name": "a", "version": 3, "labels": {"team": "red"}, "metadata": "{}", "rest": "}"});
-    let saved = json!({"node": "n1", "version": 10, "objects": [object]}).to_string();
-    let cached = CachedObjects::restore(serde_json::from_str(&saved).unwrap());
-    assert!(cached.objects.values().all(|object| object.has_labels(&Selector::parse("team=red").unwrap())));
-    assert_eq!(serde_json::to_string(&cached.to_saved()).unwrap(), saved);
 }

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use tokio::sync::watch::Receiver;
 
 use super::ObjectRequest;
-use super::cached::{CachedObjects, ObjectsByName, VersionExpired};
 use crate::api::kubernetes::options::{StartAt, WatchParameters};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::watch_timer::WatchTimer;
+use crate::objects::{CachedObjects, ObjectsByName, VersionExpired};
 use crate::pod::Revision;
 
 /// An open watch.

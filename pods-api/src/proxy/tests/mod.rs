@@ -81,8 +81,7 @@ impl Node {
         let pods = ["web", "old", "pinned", "ruled"].map(|name| pod(name, &[])).into();
         writer.apply([Update::Set { source: SourceId::ApiServer, pods }], Now::read());
         let proxy = Arc::new(proxy(&access, &facts, &state));
-        let background =
-            JoinSet::from_iter([proxy.clone().start(api.clone(), Box::pin(std::future::pending()))]);
+        let background = start_background(&proxy, &api);
         Self { server, access, facts, api, writer, proxy, token: token_of("web"), state, background }
     }
 
@@ -90,7 +89,7 @@ impl Node {
         self.proxy.finish_saving().await;
         self.background.shutdown().await;
         self.proxy = proxy(&self.access, &self.facts, &self.state).into();
-        self.background.spawn(self.proxy.clone().start(self.api.clone(), Box::pin(std::future::pending())));
+        self.background = start_background(&self.proxy, &self.api);
     }
 
     async fn get(&self, target: &str) -> Reply {
@@ -202,13 +201,28 @@ async fn send(
     Some(Reply::new(response, Some(connection)))
 }
 
+/// Runs the proxy and the cache of the Node and the namespaces. That saves a last time when the proxy does.
+fn start_background(proxy: &Arc<AgentProxy>, api: &Arc<KubernetesApi>) -> JoinSet<()> {
+    let mut background =
+        JoinSet::from_iter([proxy.clone().start(api.clone(), Box::pin(std::future::pending()))]);
+    let [follower, saver] = [proxy.clone(), proxy.clone()];
+    background
+        .spawn(async move { follower.objects.follow(&follower.api_server, follower.facts.clone()).await });
+    background.spawn(async move {
+        let _saving = saver.is_saving_over.subscribe();
+        saver.objects.keep_saved(is_set(&saver.is_saving_over)).await;
+    });
+    background
+}
+
 fn proxy(access: &Arc<MemoryAccess>, facts: &watch::Sender<ClusterFacts>, state: &TempDir) -> AgentProxy {
     let (server, access) = (access.server.clone(), access.clone());
     let monitor = HealthMonitor::new(
         connect_with(move || client(&server, "own")),
         connect_with(move || lock(&access.connector).clone()),
     );
-    AgentProxy::new(monitor.into(), (NODE.into(), facts.subscribe()), state.path(), "")
+    let objects = Arc::new(ClusterObjects::new(Some(state.path())));
+    AgentProxy::new(monitor.into(), (NODE.into(), facts.subscribe()), objects, state.path(), "")
 }
 
 /// The rate limits use the real clock, so these are too high to matter.

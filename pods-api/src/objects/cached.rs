@@ -2,33 +2,38 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::object::ClusterObject;
+use crate::apiserver::SLOW_RESPONSE;
 use crate::pod::{NodeName, Revision};
 use crate::state::saved_file::shared_values;
 
 /// The size of the changes that are kept. An open watch that needs an older one expires.
 const MAX_HISTORY_BYTES: usize = 2 << 20;
 
-pub(in crate::proxy) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
+/// How long a client waits for the first list, if no objects are saved.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
 
 /// The objects.
 #[derive(Debug, Default)]
-pub(super) struct CachedObjects {
-    pub(super) state: ObjectsState,
+pub(crate) struct CachedObjects {
+    pub(crate) state: ObjectsState,
     /// The node for which the objects were requested.
     pub(super) node: String,
-    pub(super) objects: ObjectsByName,
+    pub(crate) objects: ObjectsByName,
     /// The objects have all changes up to this version. 0 if there was no list.
-    pub(super) version: Revision,
+    pub(crate) version: Revision,
     /// Counts how often the objects were replaced. Each replacement expires the open watches.
-    pub(super) replacements: u64,
+    pub(crate) replacements: u64,
     /// Counts the attempts that have ended as [`ObjectsState::Stale`]. Each ends the open watches.
-    pub(super) failures: u64,
+    pub(crate) failures: u64,
     /// The history has all changes after this version.
     oldest: Revision,
     /// The exception to `oldest`: a watch cannot continue from a version inside this gap.
@@ -47,7 +52,7 @@ struct VersionGap {
 
 /// How the objects relate to those of the API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::proxy) enum ObjectsState {
+pub(crate) enum ObjectsState {
     /// No agent has asked for them.
     #[default]
     Unused,
@@ -62,16 +67,16 @@ pub(in crate::proxy) enum ObjectsState {
 
 /// One change of an object.
 #[derive(Debug)]
-pub(super) struct ObjectChange {
-    pub(super) before: Option<Arc<ClusterObject>>,
+pub(crate) struct ObjectChange {
+    pub(crate) before: Option<Arc<ClusterObject>>,
     /// The new state, or the last one of a deleted object. It has the version of the change.
-    pub(super) after: Arc<ClusterObject>,
-    pub(super) is_deleted: bool,
+    pub(crate) after: Arc<ClusterObject>,
+    pub(crate) is_deleted: bool,
 }
 
 /// The history does not reach back to a version.
 #[derive(Debug)]
-pub(super) struct VersionExpired;
+pub(crate) struct VersionExpired;
 
 /// The content of the file in the state directory.
 #[derive(Default, Serialize, Deserialize)]
@@ -83,9 +88,16 @@ pub(super) struct SavedObjects {
 }
 
 impl CachedObjects {
-    pub(super) fn restore(SavedObjects { node, version, objects }: SavedObjects) -> Self {
-        let version = Revision(version);
-        Self { node, objects: by_name(objects), version, oldest: version, ..Self::default() }
+    /// Takes the objects that an earlier process has saved. A client can have asked for them already.
+    pub(super) fn restore(&mut self, SavedObjects { node, version, objects }: SavedObjects) {
+        let is_of_other_node = self.state != ObjectsState::Unused && self.node != node;
+        if is_of_other_node {
+            return;
+        }
+        self.node = node;
+        self.objects = by_name(objects);
+        self.version = Revision(version);
+        self.oldest = self.version;
     }
 
     pub(super) fn to_saved(&self) -> SavedObjects {
@@ -105,6 +117,13 @@ impl CachedObjects {
         true
     }
 
+    /// Until when a client waits for the first list. `None` if that list is not under way, or the time is up.
+    pub(crate) fn start_deadline(&self) -> Option<Instant> {
+        let ObjectsState::Starting(since) = self.state else { return None };
+        let max_wait = if self.exist() { SLOW_RESPONSE } else { START_TIMEOUT };
+        Some(since + max_wait).filter(|deadline| Instant::now() < *deadline)
+    }
+
     /// Records a failed attempt. Stale objects stay so until the next watch.
     pub(super) fn interrupt(&mut self, problem: String) {
         if !matches!(self.state, ObjectsState::Stale(_)) {
@@ -113,7 +132,7 @@ impl CachedObjects {
     }
 
     /// Whether there was a list, in this process or in an earlier one.
-    pub(super) fn exist(&self) -> bool {
+    pub(crate) fn exist(&self) -> bool {
         self.version != Revision::default()
     }
 
@@ -162,7 +181,7 @@ impl CachedObjects {
     }
 
     /// The changes after a version, the oldest first. The version can be newer than the objects.
-    pub(super) fn changes_after(
+    pub(crate) fn changes_after(
         &self,
         version: Revision,
     ) -> Result<impl Iterator<Item = &ObjectChange>, VersionExpired> {
@@ -177,4 +196,25 @@ impl CachedObjects {
 
 pub(super) fn by_name(objects: impl IntoIterator<Item = Arc<ClusterObject>>) -> ObjectsByName {
     objects.into_iter().map(|object| (object.name.clone(), object)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::pod::Selector;
+
+    #[test]
+    fn objects_in_the_first_format_are_read_and_written() {
+        let object =
+            json!({"name": "a", "version": 3, "labels": {"team": "red"}, "metadata": "{}", "rest": "}"});
+        let saved = json!({"node": "n1", "version": 10, "objects": [object]}).to_string();
+        let mut cached = CachedObjects::default();
+        cached.restore(serde_json::from_str(&saved).unwrap());
+        assert!(
+            cached.objects.values().all(|object| object.has_labels(&Selector::parse("team=red").unwrap()))
+        );
+        assert_eq!(serde_json::to_string(&cached.to_saved()).unwrap(), saved);
+    }
 }

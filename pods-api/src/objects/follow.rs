@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use tokio::sync::watch;
 
 use super::cached::{ObjectsByName, ObjectsState, by_name};
@@ -17,12 +18,18 @@ use crate::util::memory::ListLimit;
 
 impl ObjectCache {
     /// Follows the API server from the first request on. Never returns.
-    pub(in crate::proxy) async fn follow(
+    pub(super) async fn follow(&self, api_server: &HealthMonitor, facts: watch::Receiver<ClusterFacts>) {
+        let collection = self.collection_once_used().await;
+        join(api_server.run(), self.reflect(collection, api_server, facts)).await;
+    }
+
+    /// Lists and watches, and records why that fails. Never returns.
+    async fn reflect(
         &self,
+        collection: Collection<Arc<ClusterObject>>,
         api_server: &HealthMonitor,
         mut facts: watch::Receiver<ClusterFacts>,
     ) {
-        let collection = self.collection_once_used().await;
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;
@@ -93,7 +100,7 @@ impl ObjectCache {
         }
     }
 
-    pub(in crate::proxy) fn apply(&self, event: Event<Arc<ClusterObject>>) {
+    pub(crate) fn apply(&self, event: Event<Arc<ClusterObject>>) {
         let is_change = matches!(event, Event::Listed(..) | Event::Changed(_) | Event::Deleted(_));
         self.cached.send_modify(|cached| match event {
             Event::Connected { .. } => {}
@@ -104,7 +111,7 @@ impl ObjectCache {
             Event::Bookmark(version) => cached.version = Revision(version.0),
         });
         if is_change {
-            self.file.mark_changed();
+            self.mark_changed();
         }
     }
 
@@ -115,7 +122,7 @@ impl ObjectCache {
             cached.failures += 1;
             if is_forbidden && cached.exist() {
                 cached.replace(ObjectsByName::new(), Revision::default());
-                self.file.mark_changed();
+                self.mark_changed();
             }
         });
     }
@@ -136,10 +143,7 @@ impl Object for Arc<ClusterObject> {
 }
 
 /// Reads an object. Shares it if it is `known` and unchanged, so that a list needs little more memory.
-pub(in crate::proxy) fn decode(
-    text: &[u8],
-    known: &ObjectsByName,
-) -> Result<Arc<ClusterObject>, MalformedResponse> {
+pub(crate) fn decode(text: &[u8], known: &ObjectsByName) -> Result<Arc<ClusterObject>, MalformedResponse> {
     let new = ClusterObject::read(serde_json::from_slice(text)?)
         .ok_or_else(|| MalformedResponse::new("an invalid object"))?;
     match known.get(&new.name) {

@@ -1,0 +1,150 @@
+//! Caches the own Node and the namespaces, for gRPC clients and for moved agents.
+//!
+//! Each kind has one watch at the API server, which begins when a client first asks for it. So a node without
+//! such a client pays nothing. The control thread follows the API server and saves the objects. The workers
+//! and the thread `http` read them.
+
+mod cached;
+mod follow;
+mod object;
+
+use std::fmt;
+use std::path::Path;
+
+use futures_util::FutureExt as _;
+use tokio::sync::watch::{Receiver, Ref, Sender};
+use tokio::time::timeout_at;
+
+pub(crate) use self::cached::{CachedObjects, ObjectsByName, ObjectsState, VersionExpired};
+pub(crate) use self::follow::decode;
+pub(crate) use self::object::{ClusterObject, ObjectKind};
+use crate::apiserver::HealthMonitor;
+use crate::pod::{ClusterFacts, NodeName, Revision};
+use crate::state::saved_file::SavedFile;
+use crate::util::supervisor::supervised;
+
+/// The caches of both kinds.
+pub(crate) struct ClusterObjects {
+    node: ObjectCache,
+    namespaces: ObjectCache,
+}
+
+/// The cached objects of one kind.
+pub(crate) struct ObjectCache {
+    pub(crate) kind: ObjectKind,
+    /// [`ObjectCache::follow`] writes it. Requests, watches and reports read it.
+    cached: Sender<CachedObjects>,
+    /// `None` without a state directory.
+    file: Option<SavedFile>,
+}
+
+impl ClusterObjects {
+    /// Creates empty caches. [`ClusterObjects::follow`] restores them from `state_directory`.
+    pub(crate) fn new(state_directory: Option<&Path>) -> Self {
+        Self {
+            node: ObjectCache::new(ObjectKind::Node, state_directory),
+            namespaces: ObjectCache::new(ObjectKind::Namespace, state_directory),
+        }
+    }
+
+    pub(crate) fn get(&self, kind: ObjectKind) -> &ObjectCache {
+        match kind {
+            ObjectKind::Node => &self.node,
+            ObjectKind::Namespace => &self.namespaces,
+        }
+    }
+
+    /// Restores the saved objects, and follows the API server from the first request on. Never returns.
+    pub(crate) async fn follow(&self, api_server: &HealthMonitor, facts: Receiver<ClusterFacts>) {
+        self.node.restore();
+        self.namespaces.restore();
+        tokio::join!(
+            supervised("Node", self.node.follow(api_server, facts.clone())),
+            supervised("namespaces", self.namespaces.follow(api_server, facts)),
+        );
+    }
+
+    /// Saves the objects after each change. When `stop` completes, saves a last time and returns.
+    pub(crate) async fn keep_saved(&self, stop: impl Future<Output = ()>) {
+        let stop = stop.shared();
+        tokio::join!(self.node.keep_saved(stop.clone()), self.namespaces.keep_saved(stop));
+    }
+}
+
+impl fmt::Debug for ClusterObjects {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterObjects").finish_non_exhaustive()
+    }
+}
+
+impl ObjectCache {
+    pub(crate) fn new(kind: ObjectKind, state_directory: Option<&Path>) -> Self {
+        let file = state_directory.map(|directory| SavedFile::new(directory, kind.resource()));
+        Self { kind, cached: Sender::default(), file }
+    }
+
+    /// Starts to follow the API server if this is the first request.
+    pub(crate) fn start(&self, node: &NodeName) {
+        self.cached.send_if_modified(|cached| cached.start(node));
+    }
+
+    /// Waits a while for the first list, if that is under way.
+    pub(crate) async fn until_started(&self) -> ObjectsState {
+        let mut changes = self.subscribe();
+        loop {
+            let deadline = changes.borrow_and_update().start_deadline();
+            let Some(deadline) = deadline else { return changes.borrow().state.clone() };
+            let _ = timeout_at(deadline, changes.changed()).await;
+        }
+    }
+
+    /// Checks a condition now and after each change of the cached objects. Returns when it holds.
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+        let mut changes = self.subscribe();
+        while !holds() && changes.changed().await.is_ok() {}
+    }
+
+    /// Borrows the objects. The next change waits until the result is dropped.
+    pub(crate) fn borrow(&self) -> Ref<'_, CachedObjects> {
+        self.cached.borrow()
+    }
+
+    pub(crate) fn subscribe(&self) -> Receiver<CachedObjects> {
+        self.cached.subscribe()
+    }
+
+    /// The cached objects have all changes up to this version.
+    pub(crate) fn version(&self) -> Revision {
+        self.cached.borrow().version
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.cached.borrow().objects.contains_key(name)
+    }
+
+    fn restore(&self) {
+        if let Some(file) = &self.file {
+            let saved = file.load();
+            self.cached.send_modify(|cached| cached.restore(saved));
+        }
+    }
+
+    fn mark_changed(&self) {
+        if let Some(file) = &self.file {
+            file.mark_changed();
+        }
+    }
+
+    /// Saves the objects after each change. When `stopped` completes, saves the last change and returns.
+    async fn keep_saved(&self, stopped: impl Future<Output = ()>) {
+        let Some(file) = &self.file else { return stopped.await };
+        let stopped = async {
+            stopped.await;
+            // Bookmarks start no save, but clients resume from them.
+            if self.cached.borrow().state == ObjectsState::Current {
+                file.mark_changed();
+            }
+        };
+        file.keep_saved(|| self.cached.borrow().to_saved(), stopped).await;
+    }
+}
