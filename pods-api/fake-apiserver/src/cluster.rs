@@ -30,6 +30,8 @@ pub struct Cluster {
     pub denied_namespace: Option<&'static str>,
     /// Whether pods-api has lost its ClusterRole.
     pub forbids_server: bool,
+    /// pods-api gets 403 only for this resource.
+    pub forbidden_resource: Option<&'static str>,
     /// If set, other tokens get 401.
     pub required_token: Option<&'static str>,
     /// This token gets 401.

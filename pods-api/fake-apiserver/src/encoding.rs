@@ -24,6 +24,14 @@ impl Encoding {
         Response::builder().status(code).header(header::CONTENT_TYPE, media_type).body(body.into()).unwrap()
     }
 
+    pub(crate) fn compressed(self, body: &[u8]) -> Response {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut encoder, body).unwrap();
+        let mut response = self.response(200, encoder.finish().unwrap());
+        response.headers_mut().insert(header::CONTENT_ENCODING, header::HeaderValue::from_static("gzip"));
+        response
+    }
+
     pub(crate) fn refusal(
         self,
         code: u16,

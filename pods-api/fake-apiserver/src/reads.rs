@@ -17,6 +17,9 @@ use crate::cluster::Event;
 use crate::encoding::Encoding;
 use crate::{Cluster, Disruption, FakeApiServer, Object, Received};
 
+/// The real API server compresses only larger responses.
+const COMPRESSED_FROM_BYTES: usize = 128 << 10;
+
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What a request is about. Parts that it lacks are empty.
@@ -110,7 +113,7 @@ impl Read {
         Ok((version, objects.into_iter().filter(|object| self.selects(object)).cloned().collect()))
     }
 
-    fn list(&self, cluster: &mut Cluster) -> Result<Response, Box<Response>> {
+    fn list(&self, cluster: &mut Cluster, accepts_gzip: bool) -> Result<Response, Box<Response>> {
         let (version, start, objects) =
             match self.parameter("continue").and_then(|token| token.split_once(':')) {
                 Some((version, start)) => {
@@ -129,6 +132,9 @@ impl Read {
         let page = self.encoding.list(version, &next, &objects[start..end.min(objects.len())]);
         if !next.is_empty() {
             cluster.paged.insert((self.resource.clone(), version), objects);
+        }
+        if accepts_gzip && page.len() > COMPRESSED_FROM_BYTES {
+            return Ok(self.encoding.compressed(&page));
         }
         Ok(self.encoding.response(200, page))
     }
@@ -170,7 +176,10 @@ impl FakeApiServer {
             read.resource.clear();
         }
         let is_allowed = match request.is_of_server() {
-            true => !self.lock().forbids_server,
+            true => {
+                let cluster = self.lock();
+                !cluster.forbids_server && cluster.forbidden_resource != Some(&read.resource)
+            }
             false => read.resource != "pods" || self.lock().allows(verb.unwrap().0, "pods", &read.namespace),
         };
         if !is_allowed {
@@ -191,7 +200,9 @@ impl FakeApiServer {
         if read.resource.is_empty() {
             return read.encoding.response(200, "{}");
         } else if read.name.is_empty() {
-            return read.list(&mut cluster).unwrap_or_else(|refusal| *refusal);
+            let accepts_gzip =
+                request.head.headers.get(header::ACCEPT_ENCODING).is_some_and(|it| it == "gzip");
+            return read.list(&mut cluster, accepts_gzip).unwrap_or_else(|refusal| *refusal);
         }
         match read.object(&cluster) {
             Some(object) => read.encoding.response(200, read.encoding.object(&object)),

@@ -89,7 +89,8 @@ impl<T: Object> Collection<T> {
             }
         }
 
-        let limit = if self.is_listed_from_cache() { "limit=500" } else { "limit=250" };
+        // As in client-go. A smaller page of plain namespaces would be too short for compression.
+        let limit = "limit=500";
         let query = match freshness {
             // With a limit, the API server would read the list from etcd instead of its cache.
             Freshness::NotOlderThan(_) => format!("resourceVersionMatch=NotOlderThan{version_query}"),
@@ -221,7 +222,12 @@ impl<T: Object> Collection<T> {
             None => String::new(),
         };
         let target = format!("/api/v1/{}?{selector}{query}", self.resource);
-        api.get(&target, accept, &format!("{verb} {}", self.resource)).await
+        let action = format!("{verb} {}", self.resource);
+        // Each node lists all namespaces of the cluster, but only its own pods.
+        if self.selected.is_none() && verb == "list" {
+            return api.get_compressed(&target, &action).await;
+        }
+        api.get(&target, accept, &action).await
     }
 }
 

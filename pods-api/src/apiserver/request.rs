@@ -2,17 +2,22 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
+use async_compression::tokio::bufread::GzipDecoder;
 use bytes::{Bytes, BytesMut};
-use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use http::header::{ACCEPT, CONTENT_TYPE};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
+use http::request::Builder;
 use http::response::Parts;
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyDataStream, BodyExt as _};
+use http_body_util::BodyExt as _;
 use kube_client::Client;
 use kube_client::client::Body;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::credentials::{CredentialsUnavailable, RejectedCredentials};
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
@@ -24,6 +29,9 @@ pub(crate) const ACCEPT_JSON: &str = "application/json";
 
 /// The longest body of an error response. The API server sends less than 1 kB.
 const MAX_ERROR_BYTES: usize = 64 << 10;
+
+/// The most bytes that a compressed body yields at a time. Its reader checks its limit after each piece.
+const DECOMPRESSED_PIECE_BYTES: usize = 32 << 10;
 
 /// Names pods-api, also in the requests that it makes with the token of an agent.
 pub(crate) const USER_AGENT: &str = concat!("pods-api/", env!("CARGO_PKG_VERSION"));
@@ -44,11 +52,10 @@ pub(crate) type Connect<T> = Arc<dyn Fn() -> BoxFuture<'static, Result<T, Connec
 #[derive(Clone)]
 pub(crate) struct Requests(Client);
 
-/// The body of a response.
-#[derive(Debug)]
+/// The body of a response, decompressed.
 pub(crate) struct ResponseBody {
     pub(super) media_type: MediaType,
-    pieces: BodyDataStream<Body>,
+    pieces: BoxStream<'static, io::Result<Bytes>>,
 }
 
 impl Requests {
@@ -62,7 +69,10 @@ impl Requests {
     /// The API server does not respond. An HTTP error is a response.
     pub(crate) async fn has_database(&self) -> Result<bool, ApiServerError> {
         let check = within(PING_TIMEOUT, async {
-            let response = self.send("/livez", ACCEPT_JSON).await?.map(axum::body::Body::new);
+            let response = self
+                .send(Request::get("/livez").header(ACCEPT, ACCEPT_JSON))
+                .await?
+                .map(axum::body::Body::new);
             Health::read(response).await.ok_or(ApiServerError::Incomplete)
         });
         let (_, health) = check.await??;
@@ -87,12 +97,26 @@ impl Requests {
         accept: &'static str,
         action: &str,
     ) -> Result<ResponseBody, ApiServerError> {
-        let (head, body) = within(RESPONSE_TIMEOUT, self.send(target, accept)).await??.into_parts();
+        self.open(Request::get(target).header(ACCEPT, accept), action).await
+    }
+
+    /// Like [`Requests::get`], for JSON that can be large. The API server compresses it from 128 KiB on.
+    pub(super) async fn get_compressed(
+        &self,
+        target: &str,
+        action: &str,
+    ) -> Result<ResponseBody, ApiServerError> {
+        self.open(Request::get(target).header(ACCEPT, ACCEPT_JSON).header(ACCEPT_ENCODING, "gzip"), action)
+            .await
+    }
+
+    async fn open(&self, request: Builder, action: &str) -> Result<ResponseBody, ApiServerError> {
+        let (head, body) = within(RESPONSE_TIMEOUT, self.send(request)).await??.into_parts();
         let content_type =
             head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let media_type = MediaType::from_content_type(content_type);
         // This is `None` for a type that the API server does not send, such as the error page of a proxy.
-        let body = media_type.map(|media_type| ResponseBody { media_type, pieces: body.into_data_stream() });
+        let body = media_type.map(|media_type| ResponseBody { media_type, pieces: pieces_of(&head, body) });
 
         let is_ok = head.status == StatusCode::OK;
         match body {
@@ -105,8 +129,8 @@ impl Requests {
         }
     }
 
-    async fn send(&self, target: &str, accept: &str) -> Result<Response<Body>, ApiServerError> {
-        let request = Request::get(target).header(ACCEPT, accept).body(Body::empty());
+    async fn send(&self, request: Builder) -> Result<Response<Body>, ApiServerError> {
+        let request = request.body(Body::empty());
         let request =
             request.map_err(|error| ApiServerError::Unreachable(kube_client::Error::HttpError(error)))?;
         self.0.send(request).await.map_err(|error| match error {
@@ -146,8 +170,25 @@ impl ResponseBody {
     }
 }
 
+impl fmt::Debug for ResponseBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ResponseBody").field("media_type", &self.media_type).finish_non_exhaustive()
+    }
+}
+
+fn pieces_of(head: &Parts, body: Body) -> BoxStream<'static, io::Result<Bytes>> {
+    let pieces = body.into_data_stream().map_err(io::Error::other);
+    if head.headers.get(CONTENT_ENCODING).is_none_or(|encoding| encoding != "gzip") {
+        return pieces.boxed();
+    }
+    let mut decoder = GzipDecoder::new(StreamReader::new(pieces));
+    // This reads the body to its end, so that the connection can serve the next request.
+    decoder.multiple_members(true);
+    ReaderStream::with_capacity(decoder, DECOMPRESSED_PIECE_BYTES).boxed()
+}
+
 /// Percent-encodes text for a URL.
-pub(crate) fn encode(text: &str) -> impl std::fmt::Display {
+pub(crate) fn encode(text: &str) -> impl fmt::Display {
     utf8_percent_encode(text, UNRESERVED)
 }
 

@@ -82,7 +82,7 @@ fn watches_of_the_server_share_one_connection() {
 }
 
 #[test]
-fn five_thousand_namespaces_are_listed_once_and_in_pages() {
+fn five_thousand_namespaces_are_listed_once_and_in_compressed_pages() {
     let node = Node::start("node", &[]);
     let size: usize =
         (1..5000).map(|number| node.api_server.cluster().add_namespace(&format!("team-{number}"))).sum();
@@ -99,5 +99,7 @@ fn five_thousand_namespaces_are_listed_once_and_in_pages() {
     node.api_server.cluster().add_namespace("new");
     node.api_server.set_unreachable(false);
     assert_eq!(watch.event_of("new"), "ADDED");
-    assert_eq!(node.api_server.count("/api/v1/namespaces?limit=250"), 20);
+    let cluster = node.api_server.cluster();
+    let pages = cluster.requests.iter().filter(|request| request.target.contains("/namespaces?limit=500"));
+    assert_eq!(pages.map(|page| &page.head.headers["accept-encoding"]).collect::<Vec<_>>(), ["gzip"; 10]);
 }
