@@ -10,6 +10,9 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: pods-api
+  annotations:
+    # The chart reads this before an upgrade, which must not cut off moved agents.
+    pods-api/agents-enabled: "false"
 rules:
   # The server requests the pods of its own node only. RBAC cannot limit the rule to them.
   - apiGroups: [""]
@@ -19,6 +22,11 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]
+  # Agents ask for the labels of their Node and of namespaces. The server uses this only once one has. RBAC cannot name
+  # the server's own Node.
+  - apiGroups: [""]
+    resources: [nodes, namespaces]
+    verbs: [list, watch]
   # The API server decides about the token of an agent if the cluster's keys cannot, or if the server cannot read them.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]

@@ -34,7 +34,7 @@ access:
   socketGroup: null
 
 # Moves agents: each pod with the label pods-api/view sends its Kubernetes API requests to the pods-api of its node
-# (docs/agents.md). This also turns on kubernetesApi and the standby, and adds nodes and namespaces to the ClusterRole.
+# (docs/agents.md). This also turns on kubernetesApi and the standby.
 # Before Kubernetes 1.36, pods need `pods-api inject` as well.
 agents:
   enabled: false

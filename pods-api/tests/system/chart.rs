@@ -219,9 +219,10 @@ fn agents_get_the_listener_the_rights_and_the_policies() {
     let env = &daemonset.pointer(CONTAINER).unwrap()["env"];
     assert_eq!(named(env, "PODS_API_KUBERNETES_LISTEN")["value"], "$(HOST_IP):443");
 
-    let mut rules = object("ClusterRole", "")["rules"].as_array().unwrap().clone();
-    rules.push(json!({"apiGroups": [""], "resources": ["nodes", "namespaces"], "verbs": ["list", "watch"]}));
-    assert_eq!(object("ClusterRole", values)["rules"], json!(rules));
+    let [default, with_agents] = ["", values].map(|values| object("ClusterRole", values));
+    assert_eq!(with_agents["rules"], default["rules"]);
+    let sign = |role: &Value| role["metadata"]["annotations"]["pods-api/agents-enabled"].clone();
+    assert_eq!([sign(&default), sign(&with_agents)], ["false", "true"]);
 
     // `cluster::injection` checks what the policies do.
     let policies = |kubernetes: &str, values: &str| {

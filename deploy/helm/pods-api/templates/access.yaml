@@ -13,6 +13,8 @@ metadata:
   name: pods-api
   labels:
     {{- include "pods-api.labels" . | nindent 4 }}
+  annotations:
+    pods-api/agents-enabled: {{ (.Values.agents).enabled | default false | toString | quote }}
 rules:
   - apiGroups: [""]
     resources: [pods]
@@ -20,15 +22,12 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]
-  - apiGroups: [authentication.k8s.io]
-    resources: [tokenreviews]
-    verbs: [create]
-  {{- if (.Values.agents).enabled }}
-  {{- /* The server answers agents that ask for their Node or for namespaces. RBAC cannot name a pod's own node. */}}
   - apiGroups: [""]
     resources: [nodes, namespaces]
     verbs: [list, watch]
-  {{- end }}
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
   {{- if and (include "pods-api.isSubchart" .) (or .Values.kubernetesApi.enabled (.Values.agents).enabled) }}
   {{- /* The guard reads the owners of moved pods, because those of this release do not block its removal. */}}
   - {apiGroups: [apps], resources: [daemonsets, deployments, replicasets, statefulsets], verbs: [get]}

@@ -11,7 +11,10 @@
 {{- range $old.volumes }}
 {{- if eq .name "ca" }}{{ $secret = (.secret).secretName | default "" }}{{ end }}
 {{- end }}
-{{- $hadAgents := contains "namespaces" (toJson (lookup "rbac.authorization.k8s.io/v1" "ClusterRole" "" "pods-api").rules) }}
+{{- $role := lookup "rbac.authorization.k8s.io/v1" "ClusterRole" "" "pods-api" }}
+{{- /* A stored ClusterRole without the annotation has the namespaces only for moved agents. */}}
+{{- $hasNamespaces := contains "namespaces" (toJson $role.rules) | toString }}
+{{- $hadAgents := eq (dig "metadata" "annotations" "pods-api/agents-enabled" $hasNamespaces $role) "true" }}
 
 {{- /* Why all moved pods would be cut off. */}}
 {{- $cause := "" }}
