@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::pod::{Namespace, Selector};
-use crate::wire::Mask;
+use crate::wire::{Mask, split_unquoted};
 
 /// An operation that a rule can allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +17,8 @@ pub enum Operation {
     Watch,
     /// Lookup.
     Lookup,
+    /// The watch of namespaces and the Node.
+    Metadata,
 }
 
 /// What a rule allows.
@@ -37,7 +39,10 @@ const IDENTITY: [&str; 3] = ["metadata.uid", "metadata.namespace", "metadata.nam
 
 impl Operation {
     /// Every operation.
-    pub const ALL: [Self; 4] = [Self::List, Self::Get, Self::Watch, Self::Lookup];
+    pub const ALL: [Self; 5] = [Self::List, Self::Get, Self::Watch, Self::Lookup, Self::Metadata];
+
+    /// The operations that show pods.
+    pub const ON_PODS: [Self; 4] = [Self::List, Self::Get, Self::Watch, Self::Lookup];
 
     /// The name of the operation in rules.
     pub fn as_str(self) -> &'static str {
@@ -46,6 +51,7 @@ impl Operation {
             Self::Get => "get",
             Self::Watch => "watch",
             Self::Lookup => "lookup",
+            Self::Metadata => "metadata",
         }
     }
 }
@@ -66,14 +72,23 @@ impl Grant {
         self.operations.contains(&operation)
     }
 
+    /// Returns the text of a rule that allows what this one does, and `operation`.
+    pub(crate) fn rule_with(&self, operation: Operation) -> String {
+        let allowed = Operation::ALL.into_iter().filter(|other| *other == operation || self.allows(*other));
+        let methods = format!("methods={}", allowed.map(Operation::as_str).collect::<Vec<_>>().join("+"));
+        let parts = split_unquoted(&self.rule, ',').map(str::trim);
+        let others = parts.filter(|part| !part.starts_with("methods="));
+        others.chain([methods.as_str()]).collect::<Vec<_>>().join(",")
+    }
+
     /// Whether the pods of a namespace are visible.
     pub fn shows_namespace(&self, namespace: &Namespace) -> bool {
         self.namespaces.as_ref().is_none_or(|shown| shown.contains(namespace))
     }
 
-    /// Whether everything is allowed and visible.
+    /// Whether every operation on pods is allowed, and every field of every pod is visible.
     pub fn is_unrestricted(&self) -> bool {
-        self.operations.len() == Operation::ALL.len()
+        Operation::ON_PODS.into_iter().all(|operation| self.allows(operation))
             && self.visible_fields.is_all()
             && self.namespaces.is_none()
     }

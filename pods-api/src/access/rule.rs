@@ -59,8 +59,8 @@ pub struct RuleError {
 
 const EXPECTED_SUBJECT: &str =
     "a rule begins with uid=N, gid=N, namespace=NS, serviceaccount=NS/NAME, pod-uid=UID or unknown";
-const EXPECTED_OPTION: &str = "the options are methods=list+get+watch+lookup, fields=a.b+c.d, namespaces=a+b and \
-    profile=no-env; another rule begins after a semicolon";
+const EXPECTED_OPTION: &str = "the options are methods=list+get+watch+lookup+metadata, fields=a.b+c.d, \
+    namespaces=a+b and profile=no-env; another rule begins after a semicolon";
 
 impl Rule {
     /// Whether the server must know a caller's pod to apply this rule.
@@ -104,6 +104,12 @@ impl FromStr for Rule {
                 }
             }
             restrict(&mut grant, name, &values.join("+")).map_err(|reason| error_at(part, reason))?;
+        }
+
+        // The other options restrict only pods. They would not keep the labels and annotations of namespaces
+        // and the Node from a caller, so a rule with any option must name that method.
+        if !given.is_empty() && !given.contains("methods") {
+            grant.operations = Operation::ON_PODS.into();
         }
 
         // Looking up a path needs the schema, whose memory the standby can do without. `require_visible`
@@ -208,7 +214,7 @@ fn namespace(text: &str) -> Result<Namespace, String> {
 fn operations(text: &str) -> Result<BTreeSet<Operation>, String> {
     let find = |name: &str| {
         let operation = Operation::ALL.into_iter().find(|operation| operation.as_str() == name);
-        operation.ok_or_else(|| format!("{name:?} is none of list, get, watch and lookup"))
+        operation.ok_or_else(|| format!("{name:?} is none of list, get, watch, lookup and metadata"))
     };
     text.split('+').map(find).collect()
 }
@@ -321,7 +327,11 @@ mod tests {
             ("pod-uid=", "pod-uid=", "the UID is missing"),
             ("uid=0,list", "list", "methods=list+get+watch+lookup"),
             ("uid=0,method=list", "method=list", "methods=list+get+watch+lookup"),
-            ("uid=0,methods=list+put", "methods=list+put", "\"put\" is none of list, get, watch and lookup"),
+            (
+                "uid=0,methods=list+put",
+                "methods=list+put",
+                "\"put\" is none of list, get, watch, lookup and metadata",
+            ),
             ("uid=0,methods=", "methods=", "\"\" is none of"),
             ("uid=0,fields=metadata.name+spec.nope", "fields=metadata.name+spec.nope", "spec.nope"),
             ("uid=0,fields=", "fields=", "no field is named"),

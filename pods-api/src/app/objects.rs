@@ -1,7 +1,8 @@
-//! Runs the cache of the Node and the namespaces, in tasks of the control thread.
+//! Runs the cache of the Node and the namespaces, in tasks of the control thread. Reports its problems.
 
 use std::sync::Arc;
 
+use pods_api_proto::podsapi::v1::kind_status::State;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -10,9 +11,12 @@ use tokio_util::sync::CancellationToken;
 use super::clients::DRAIN_TIMEOUT;
 use super::kubernetes::TcpAddresses;
 use super::node::LocalNode;
+use super::pipeline::Pipeline;
 use crate::apiserver::HealthMonitor;
-use crate::objects::ClusterObjects;
-use crate::pod::ClusterFacts;
+use crate::objects::{ClusterObjects, ObjectKind};
+use crate::pod::{ClusterFacts, NodeName};
+use crate::service::{CheckState, ReadinessCheck};
+use crate::watch::MetadataHub;
 
 /// The cache, and its tasks once they have started. Dropping this ends them.
 pub(super) struct ObjectTasks {
@@ -20,6 +24,8 @@ pub(super) struct ObjectTasks {
     /// `None` if neither a source nor the proxy uses the API server.
     api_server: Option<Arc<HealthMonitor>>,
     facts: watch::Receiver<ClusterFacts>,
+    /// The name of the own Node. `None` if the API server is no source, so that only the proxy uses the cache.
+    served_node: Option<NodeName>,
     follower: JoinSet<()>,
     saver: JoinSet<()>,
     stop_saving: CancellationToken,
@@ -36,19 +42,27 @@ impl ObjectTasks {
             objects: node.objects.clone(),
             api_server,
             facts: node.facts.subscribe(),
+            served_node: node.api_server.is_some().then(|| node.name.clone()),
             follower: JoinSet::new(),
             saver: JoinSet::new(),
             stop_saving: CancellationToken::new(),
         }
     }
 
-    /// Starts the tasks. Call this when the state directory belongs to this server, so that they read what
-    /// the server before it has saved last.
-    pub(super) fn start(&mut self) {
+    /// Starts the tasks. Call this before the first client is accepted, but only when the state directory
+    /// belongs to this server, so that they read what the server before it has saved last.
+    pub(super) fn start(&mut self, pipeline: &Pipeline) {
         let Some(api_server) = self.api_server.clone() else { return };
         let objects = self.objects.clone();
         let facts = self.facts.clone();
-        self.follower.spawn(async move { objects.follow(&api_server, facts).await });
+        let pods = pipeline.store.snapshots();
+        self.follower.spawn(async move { objects.follow(&api_server, facts, &pods).await });
+
+        if let Some(node) = self.served_node.clone() {
+            let hub = pipeline.hub.clone();
+            hub.metadata().set_source(self.objects.clone(), node);
+            self.follower.spawn(async move { hub.metadata().relay().await });
+        }
 
         let objects = self.objects.clone();
         let stop = self.stop_saving.clone().cancelled_owned();
@@ -61,4 +75,33 @@ impl ObjectTasks {
         let _ = timeout(DRAIN_TIMEOUT, self.saver.join_next()).await;
         self.saver.shutdown().await;
     }
+}
+
+/// Returns the check `metadata`, if a client wants namespaces or the Node. It is degraded while the server
+/// cannot get a kind that is wanted.
+pub(super) fn check(hub: &MetadataHub) -> Option<ReadinessCheck> {
+    let mut state = CheckState::Ok;
+    let mut lines = Vec::new();
+    for (kind, status) in hub.wanted() {
+        let subject = match kind {
+            ObjectKind::Node => "the Node is",
+            ObjectKind::Namespace => "the namespaces are",
+        };
+        let reason = &status.reason;
+        lines.push(match status.state() {
+            State::Current => format!("{subject} current"),
+            State::Outdated => format!("{subject} possibly outdated: {reason}"),
+            State::Forbidden => {
+                format!("{subject} not known: {reason}, as the ClusterRole in deploy/kubernetes does")
+            }
+            _ => format!("{subject} not known: {reason}"),
+        });
+        if status.state() != State::Current {
+            state = CheckState::Degraded;
+        }
+    }
+    if lines.is_empty() {
+        return None;
+    }
+    Some(ReadinessCheck { name: "metadata".to_owned(), state, detail: lines.join("\n    ") })
 }

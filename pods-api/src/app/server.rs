@@ -64,6 +64,7 @@ impl Server<'_> {
             self.clients.health.set_serving().await;
         }
         self.view.limit_caches();
+        self.objects.start(&self.pipeline);
         self.clients.accept(listeners);
         self.stage.set(Stage::Serving);
         store_sockets(&mut self.store, &self.clients, &self.ports);
@@ -73,7 +74,6 @@ impl Server<'_> {
             state::remove_unfinished_files(directory);
         }
         self.pipeline.sources.start_saving();
-        self.objects.start();
         let handover = HandoverSocket::bind(self.config);
         saved_rules::save(self.config);
 

@@ -130,6 +130,7 @@ impl StatusView {
             }
         }
 
+        checks.extend(super::objects::check(self.service.hub.metadata()));
         checks.extend(self.memory_check());
         checks.extend(super::own_delays::checks());
         if let Some(check) = super::clock::check() {

@@ -130,7 +130,7 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_SOCKET_GROUP", value_name = "GROUP", help_heading = ACCESS)]
     pub(super) socket_group: Option<SocketGroup>,
     /// Access rule. It begins with the callers: `uid=N`, `gid=N`, `namespace=NS`, `serviceaccount=NS/NAME`,
-    /// `pod-uid=UID` or `unknown`. Then it can limit them: `,methods=list+get+watch+lookup`,
+    /// `pod-uid=UID` or `unknown`. Then it can limit them: `,methods=list+get+watch+lookup+metadata`,
     /// `,fields=a.b+c.d`, `,namespaces=a+b`, `,profile=no-env`. Repeat the flag for more rules, or separate
     /// them by `;`. The first rule that matches a caller applies. With a rule, root needs one, too: `uid=0`
     /// [default: `uid=0` and the server's own user]

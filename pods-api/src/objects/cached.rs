@@ -1,6 +1,6 @@
 //! The objects of one kind, and their last changes. No I/O.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::object::ClusterObject;
 use crate::apiserver::SLOW_RESPONSE;
-use crate::pod::{NodeName, Revision};
+use crate::pod::{NodeName, PodUid, Revision, Snapshot};
 use crate::state::saved_file::shared_values;
 
 /// The size of the changes that are kept. An open watch that needs an older one expires.
@@ -40,6 +40,17 @@ pub(crate) struct CachedObjects {
     gap: Option<VersionGap>,
     history: VecDeque<ObjectChange>,
     history_bytes: usize,
+    /// The deleted namespaces that had pods on this node, by name.
+    deleted: BTreeMap<Box<str>, DeletedNamespace>,
+}
+
+/// A namespace that the API server no longer has. Log shippers still need its labels for the last lines of
+/// its pods.
+#[derive(Debug)]
+struct DeletedNamespace {
+    object: Arc<ClusterObject>,
+    /// Its pods when it was deleted. A later pod with this namespace belongs to a new one of the same name.
+    pods: Vec<PodUid>,
 }
 
 /// The versions before and after a list that has found no change. Between them, objects may have come and
@@ -60,9 +71,17 @@ pub(crate) enum ObjectsState {
     Starting(Instant),
     Current,
     /// The watch is interrupted for this reason, which agents would meet, too.
-    Behind(String),
+    Behind(FollowProblem),
     /// The API server works, but this server cannot follow it.
-    Stale(String),
+    Stale(FollowProblem),
+}
+
+/// Why an attempt to list or watch has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FollowProblem {
+    pub(crate) reason: String,
+    /// Whether the server lacks a permission.
+    pub(crate) is_forbidden: bool,
 }
 
 /// One change of an object.
@@ -125,7 +144,7 @@ impl CachedObjects {
     }
 
     /// Records a failed attempt. Stale objects stay so until the next watch.
-    pub(super) fn interrupt(&mut self, problem: String) {
+    pub(super) fn interrupt(&mut self, problem: FollowProblem) {
         if !matches!(self.state, ObjectsState::Stale(_)) {
             self.state = ObjectsState::Behind(problem);
         }
@@ -180,6 +199,26 @@ impl CachedObjects {
         self.history.push_back(ObjectChange { before, after, is_deleted });
     }
 
+    /// Keeps those of these deleted namespaces that have pods on this node. Forgets the earlier ones whose pods have
+    /// gone.
+    pub(super) fn keep_deleted(&mut self, namespaces: Vec<Arc<ClusterObject>>, pods: &Snapshot) {
+        self.deleted.retain(|_, namespace| namespace.has_pod_in(pods));
+        for object in namespaces {
+            let pods: Vec<_> = pods.uids_in_namespace(&(*object.name).into()).cloned().collect();
+            if !pods.is_empty() {
+                self.deleted.insert(object.name.clone(), DeletedNamespace { object, pods });
+            }
+        }
+    }
+
+    /// The object with this name. If there is none, a deleted namespace of which Lookup still finds a pod.
+    pub(crate) fn get_or_deleted(&self, name: &str, pods: &Snapshot) -> Option<&Arc<ClusterObject>> {
+        self.objects.get(name).or_else(|| {
+            let deleted = self.deleted.get(name)?;
+            deleted.has_pod_in(pods).then_some(&deleted.object)
+        })
+    }
+
     /// The changes after a version, the oldest first. The version can be newer than the objects.
     pub(crate) fn changes_after(
         &self,
@@ -191,6 +230,12 @@ impl CachedObjects {
         }
         let first = self.history.partition_point(|change| change.after.version <= version.0);
         Ok(self.history.range(first..))
+    }
+}
+
+impl DeletedNamespace {
+    fn has_pod_in(&self, pods: &Snapshot) -> bool {
+        self.pods.iter().any(|uid| pods.get_or_deleted(uid.as_str()).is_some())
     }
 }
 

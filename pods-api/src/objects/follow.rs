@@ -6,21 +6,26 @@ use bytes::Bytes;
 use futures_util::future::join;
 use tokio::sync::watch;
 
-use super::cached::{ObjectsByName, ObjectsState, by_name};
+use super::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, by_name};
 use super::object::ClusterObject;
 use super::{ObjectCache, ObjectKind};
 use crate::apiserver::{
     ApiServerError, Collection, Event, Health, HealthMonitor, MalformedResponse, Object, Reflector,
     ResourceVersion, RestartReason,
 };
-use crate::pod::{ClusterFacts, NodeUid, Revision};
+use crate::pod::{ArcCell, ClusterFacts, NodeUid, Revision, Snapshot};
 use crate::util::memory::ListLimit;
 
 impl ObjectCache {
     /// Follows the API server from the first request on. Never returns.
-    pub(super) async fn follow(&self, api_server: &HealthMonitor, facts: watch::Receiver<ClusterFacts>) {
+    pub(super) async fn follow(
+        &self,
+        api_server: &HealthMonitor,
+        facts: watch::Receiver<ClusterFacts>,
+        pods: &ArcCell<Snapshot>,
+    ) {
         let collection = self.collection_once_used().await;
-        join(api_server.run(), self.reflect(collection, api_server, facts)).await;
+        join(api_server.run(), self.reflect(collection, api_server, facts, pods)).await;
     }
 
     /// Lists and watches, and records why that fails. Never returns.
@@ -29,6 +34,7 @@ impl ObjectCache {
         collection: Collection<Arc<ClusterObject>>,
         api_server: &HealthMonitor,
         mut facts: watch::Receiver<ClusterFacts>,
+        pods: &ArcCell<Snapshot>,
     ) {
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
@@ -49,7 +55,7 @@ impl ObjectCache {
                         // The next failure needs a new health check.
                         was_ready = false;
                     }
-                    self.apply(event);
+                    self.apply(event, &pods.load());
                     continue;
                 }
                 Err(error) => error,
@@ -57,21 +63,16 @@ impl ObjectCache {
 
             reflector.retry(&error);
             let reason = error.reason();
-            let is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
-            let problem = if is_forbidden {
-                format!("this server may not list and watch {}; grant it these verbs", self.kind.resource())
-            } else {
-                error.to_string()
-            };
+            let problem = self.problem_of(&error);
 
             let is_stale = reason.is_own_fault() && was_ready;
             let is_routine = matches!(reason, RestartReason::Closed | RestartReason::Silent);
             if is_stale {
-                if is_forbidden {
+                if problem.is_forbidden {
                     // `fail` drops the objects.
                     reflector.list_again();
                 }
-                self.fail(problem, is_forbidden);
+                self.fail(problem);
             } else if !is_routine {
                 self.cached.send_modify(|cached| cached.interrupt(problem));
                 api_server.suspect();
@@ -80,7 +81,17 @@ impl ObjectCache {
         }
     }
 
-    /// Waits until an agent asks for the objects. Returns what to list and watch.
+    fn problem_of(&self, error: &ApiServerError) -> FollowProblem {
+        let is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
+        let reason = if is_forbidden {
+            format!("this server may not list and watch {}; grant it these verbs", self.kind.resource())
+        } else {
+            error.to_string()
+        };
+        FollowProblem { reason, is_forbidden }
+    }
+
+    /// Waits until a client asks for the objects. Returns what to list and watch.
     async fn collection_once_used(&self) -> Collection<Arc<ClusterObject>> {
         let mut cached = self.cached.subscribe();
         let _ = cached.wait_for(|cached| cached.state != ObjectsState::Unused).await;
@@ -100,14 +111,29 @@ impl ObjectCache {
         }
     }
 
-    pub(crate) fn apply(&self, event: Event<Arc<ClusterObject>>) {
+    /// Applies an event of the API server. `pods` decides which deleted namespaces are kept.
+    pub(crate) fn apply(&self, event: Event<Arc<ClusterObject>>, pods: &Snapshot) {
         let is_change = matches!(event, Event::Listed(..) | Event::Changed(_) | Event::Deleted(_));
+        let keep_deleted = |cached: &mut CachedObjects, deleted| {
+            if self.kind == ObjectKind::Namespace {
+                cached.keep_deleted(deleted, pods);
+            }
+        };
         self.cached.send_modify(|cached| match event {
             Event::Connected { .. } => {}
-            Event::Listed(objects, version) => cached.replace(by_name(objects), Revision(version.0)),
+            Event::Listed(objects, version) => {
+                let objects = by_name(objects);
+                let missing = cached.objects.values().filter(|old| !objects.contains_key(&old.name));
+                let missing = missing.cloned().collect();
+                keep_deleted(cached, missing);
+                cached.replace(objects, Revision(version.0));
+            }
             Event::Watching => cached.state = ObjectsState::Current,
             Event::Changed(object) => cached.change(object, false),
-            Event::Deleted(object) => cached.change(object, true),
+            Event::Deleted(object) => {
+                keep_deleted(cached, vec![object.clone()]);
+                cached.change(object, true);
+            }
             Event::Bookmark(version) => cached.version = Revision(version.0),
         });
         if is_change {
@@ -116,7 +142,8 @@ impl ObjectCache {
     }
 
     /// Ends the open watches. Drops the objects if the server may not read them, because they would grow old.
-    fn fail(&self, problem: String, is_forbidden: bool) {
+    pub(crate) fn fail(&self, problem: FollowProblem) {
+        let is_forbidden = problem.is_forbidden;
         self.cached.send_modify(|cached| {
             cached.state = ObjectsState::Stale(problem);
             cached.failures += 1;

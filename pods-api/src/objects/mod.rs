@@ -15,11 +15,11 @@ use futures_util::FutureExt as _;
 use tokio::sync::watch::{Receiver, Ref, Sender};
 use tokio::time::timeout_at;
 
-pub(crate) use self::cached::{CachedObjects, ObjectsByName, ObjectsState, VersionExpired};
+pub(crate) use self::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, VersionExpired};
 pub(crate) use self::follow::decode;
 pub(crate) use self::object::{ClusterObject, ObjectKind};
 use crate::apiserver::HealthMonitor;
-use crate::pod::{ClusterFacts, NodeName, Revision};
+use crate::pod::{ArcCell, ClusterFacts, NodeName, Revision, Snapshot};
 use crate::state::saved_file::SavedFile;
 use crate::util::supervisor::supervised;
 
@@ -55,12 +55,17 @@ impl ClusterObjects {
     }
 
     /// Restores the saved objects, and follows the API server from the first request on. Never returns.
-    pub(crate) async fn follow(&self, api_server: &HealthMonitor, facts: Receiver<ClusterFacts>) {
+    pub(crate) async fn follow(
+        &self,
+        api_server: &HealthMonitor,
+        facts: Receiver<ClusterFacts>,
+        pods: &ArcCell<Snapshot>,
+    ) {
         self.node.restore();
         self.namespaces.restore();
         tokio::join!(
-            supervised("Node", self.node.follow(api_server, facts.clone())),
-            supervised("namespaces", self.namespaces.follow(api_server, facts)),
+            supervised("Node", self.node.follow(api_server, facts.clone(), pods)),
+            supervised("namespaces", self.namespaces.follow(api_server, facts, pods)),
         );
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pods_api_proto::podsapi::v1::ObjectMetadata;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
@@ -10,7 +11,7 @@ use crate::pod::{Revision, Selector};
 use crate::wire::json_text;
 
 /// A kind of object that this server caches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum ObjectKind {
     Node,
     Namespace,
@@ -28,7 +29,17 @@ pub(crate) struct ClusterObject {
     pub(crate) rest: Box<str>,
 }
 
+/// The members of the metadata that gRPC clients get, beside the name.
+#[derive(Default, Deserialize)]
+struct SentMetadata {
+    uid: Option<String>,
+    labels: Option<BTreeMap<String, String>>,
+    annotations: Option<BTreeMap<String, String>>,
+}
+
 impl ObjectKind {
+    pub(crate) const ALL: [Self; 2] = [Self::Node, Self::Namespace];
+
     /// The name in paths and in roles.
     pub(crate) fn resource(self) -> &'static str {
         match self {
@@ -75,6 +86,17 @@ impl ClusterObject {
         }
         let labels: BTreeMap<String, String> = serde_json::from_str(self.labels.get()).unwrap_or_default();
         selector.matches(&"".into(), |key| labels.get(key).map(String::as_str))
+    }
+
+    /// What gRPC clients get of the object.
+    pub(crate) fn to_message(&self) -> ObjectMetadata {
+        let sent: SentMetadata = serde_json::from_str(&self.metadata).unwrap_or_default();
+        ObjectMetadata {
+            name: self.name.to_string(),
+            uid: sent.uid.unwrap_or_default(),
+            labels: sent.labels.unwrap_or_default(),
+            annotations: sent.annotations.unwrap_or_default(),
+        }
     }
 
     /// The same state with another resource version.

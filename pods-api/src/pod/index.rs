@@ -110,6 +110,12 @@ impl Index {
             .map(|(_, _, uid)| uid)
     }
 
+    /// The UIDs of the pods in a namespace.
+    pub(super) fn in_namespace<'a>(&'a self, namespace: &'a Namespace) -> impl Iterator<Item = &'a PodUid> {
+        let first = (namespace.clone(), PodName::from(""), PodUid::from(""));
+        self.names.range(first..).take_while(move |entry| entry.0 == *namespace).map(|(_, _, uid)| uid)
+    }
+
     /// The UIDs of the pods with this address, in order.
     pub(super) fn by_ip(&self, ip: IpAddr) -> impl Iterator<Item = &PodUid> {
         self.ips

@@ -32,13 +32,22 @@ pub struct Snapshot {
     /// The pods that have got a container or sandbox since the previous snapshot, without a change of their
     /// status.
     pub(crate) reindexed: Vec<PodUid>,
+    /// The pods whose tombstones have been removed since the previous snapshot.
+    pub(crate) forgotten: Vec<PodUid>,
     /// See [`Snapshot::list`].
     lists: MaskCache<Arc<[Bytes]>>,
 }
 
 impl Snapshot {
     pub(super) fn new(revision: Revision, table: PodTable, tombstones: Tombstones) -> Self {
-        Self { revision, table, tombstones, reindexed: Vec::new(), lists: MaskCache::default() }
+        Self {
+            revision,
+            table,
+            tombstones,
+            reindexed: Vec::new(),
+            forgotten: Vec::new(),
+            lists: MaskCache::default(),
+        }
     }
 
     /// The revision of the newest change in this snapshot.
@@ -73,6 +82,14 @@ impl Snapshot {
         name: &PodName,
     ) -> impl Iterator<Item = &'a Arc<Record>> {
         self.table.by_name(namespace, name)
+    }
+
+    /// The UIDs of the pods and of the tombstones in a namespace.
+    pub(crate) fn uids_in_namespace<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+    ) -> impl Iterator<Item = &'a PodUid> {
+        self.table.index.in_namespace(namespace).chain(self.tombstones.index.in_namespace(namespace))
     }
 
     /// The pods with this address, in UID order. Pods on the node's network share one.

@@ -55,6 +55,11 @@ impl Tombstones {
         self.by_uid.get(uid)
     }
 
+    /// All tombstones, in UID order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Tombstone> {
+        self.by_uid.values()
+    }
+
     /// The tombstones of pods with this name.
     pub fn by_name<'a>(
         &'a self,
@@ -69,17 +74,15 @@ impl Tombstones {
         self.index.by_ip(ip).filter_map(|uid| self.by_uid.get(uid))
     }
 
-    /// Adds a pod that has just left.
-    pub(super) fn insert(&mut self, tombstone: Tombstone) {
+    /// Adds a pod that has just left. Returns the pod that has made room for it, if one had to.
+    pub(super) fn insert(&mut self, tombstone: Tombstone) -> Option<PodUid> {
         let uid = tombstone.record.uid().clone();
         self.remove(&uid);
         self.held_bytes += tombstone.record.held_bytes();
         self.index.replace(None, &tombstone.record);
         self.by_revision.insert(tombstone.deleted, uid.clone());
         self.by_uid.insert(uid, tombstone);
-        if self.len() > MAX_TOMBSTONES {
-            self.remove_oldest();
-        }
+        if self.len() > MAX_TOMBSTONES { self.remove_oldest() } else { None }
     }
 
     /// Removes the tombstone of a pod that has come back.
@@ -91,13 +94,13 @@ impl Tombstones {
         }
     }
 
-    /// Removes the tombstones that are at least `keep` old. Returns whether there were any.
-    pub(super) fn expire(&mut self, now: Instant, keep: Duration) -> bool {
-        let before = self.len();
+    /// Removes the tombstones that are at least `keep` old. Returns their pods.
+    pub(super) fn expire(&mut self, now: Instant, keep: Duration) -> Vec<PodUid> {
+        let mut expired = Vec::new();
         while self.oldest().is_some_and(|left| now.saturating_duration_since(left) >= keep) {
-            self.remove_oldest();
+            expired.extend(self.remove_oldest());
         }
-        self.len() < before
+        expired
     }
 
     /// When the oldest tombstone's pod left.
@@ -106,10 +109,10 @@ impl Tombstones {
         self.by_uid.get(uid).map(|tombstone| tombstone.left)
     }
 
-    fn remove_oldest(&mut self) {
-        if let Some((_, uid)) = self.by_revision.get_min().cloned() {
-            self.remove(&uid);
-        }
+    fn remove_oldest(&mut self) -> Option<PodUid> {
+        let (_, uid) = self.by_revision.get_min().cloned()?;
+        self.remove(&uid);
+        Some(uid)
     }
 }
 
@@ -129,10 +132,10 @@ mod tests {
         let mut tombstones = Tombstones::default();
         tombstones.insert(tombstone("a", 1, start));
         tombstones.insert(tombstone("b", 2, start + Duration::from_secs(30)));
-        assert!(!tombstones.expire(start + Duration::from_secs(59), keep));
-        assert!(tombstones.expire(start + keep, keep));
+        assert_eq!(tombstones.expire(start + Duration::from_secs(59), keep), []);
+        assert_eq!(tombstones.expire(start + keep, keep), ["a".into()]);
         assert!(tombstones.get("a").is_none() && tombstones.get("b").is_some());
-        assert!(tombstones.expire(start + Duration::from_secs(90), keep));
+        assert_eq!(tombstones.expire(start + Duration::from_secs(90), keep), ["b".into()]);
         assert_eq!((tombstones.len(), tombstones.held_bytes()), (0, 0));
     }
 

@@ -96,6 +96,8 @@ pub struct StoreWriter<S> {
     exits: NewExits,
     /// See [`Snapshot::reindexed`]. These have to be published although no pod has changed.
     reindexed: Vec<PodUid>,
+    /// See [`Snapshot::forgotten`]. These have to be published, too.
+    forgotten: Vec<PodUid>,
     /// The sources whose complete set of pods is in the next publication. Readiness needs the first one of
     /// each.
     delivered: Vec<SourceId>,
@@ -136,6 +138,7 @@ impl<S: EventSink> StoreWriter<S> {
             changes: Vec::new(),
             exits: NewExits::default(),
             reindexed: Vec::new(),
+            forgotten: Vec::new(),
             delivered: Vec::new(),
             published,
             readiness: Arc::new(Readiness::new(&config.required)),
@@ -169,11 +172,11 @@ impl<S: EventSink> StoreWriter<S> {
         self.update_table(settled, now);
         self.end_disputes(now);
         self.apply_static_pods(now);
-        let has_expired_tombstones = self.tombstones.expire(now.instant, self.tombstones_kept_for);
+        self.forgotten.extend(self.tombstones.expire(now.instant, self.tombstones_kept_for));
 
         // Publish only if the snapshot differs. `reindexed` has the pods that got a new container or sandbox
         // without a change of their status.
-        if has_expired_tombstones || !self.reindexed.is_empty() || !self.changes.is_empty() {
+        if !self.forgotten.is_empty() || !self.reindexed.is_empty() || !self.changes.is_empty() {
             self.publish(start);
         }
         self.live.outage.publish();
@@ -447,7 +450,8 @@ impl<S: EventSink> StoreWriter<S> {
         self.revision = self.next_revision(shares_name);
         self.sources.record_deletion(uid);
         self.live.outage.remove(uid);
-        self.tombstones.insert(Tombstone { record: old.clone(), deleted: self.revision, left: now.instant });
+        let tombstone = Tombstone { record: old.clone(), deleted: self.revision, left: now.instant };
+        self.forgotten.extend(self.tombstones.insert(tombstone));
         self.record_change(PodChange::deleted(old, self.revision, now.unix_seconds));
     }
 
@@ -460,6 +464,7 @@ impl<S: EventSink> StoreWriter<S> {
     fn publish(&mut self, start: Instant) {
         let mut snapshot = Snapshot::new(self.revision, self.table.clone(), self.tombstones.clone());
         snapshot.reindexed = std::mem::take(&mut self.reindexed);
+        snapshot.forgotten = std::mem::take(&mut self.forgotten);
         let snapshot = Arc::new(snapshot);
         self.published.store(snapshot.clone());
         self.sink.publish(&snapshot, &self.changes);

@@ -65,7 +65,8 @@ pub fn apply_events(text: &[u8]) {
             && let Ok(object) = decode(&object, &imbl::OrdMap::new())
         {
             // The length of the line chooses the kind of event, so that the fuzzer reaches both.
-            cache.apply(if line.len() % 2 == 0 { Event::Changed(object) } else { Event::Deleted(object) });
+            let event = if line.len() % 2 == 0 { Event::Changed(object) } else { Event::Deleted(object) };
+            cache.apply(event, &crate::pod::Snapshot::default());
         }
     }
 }

@@ -49,6 +49,8 @@ pub enum CallKind {
     Get,
     /// Opens a watch.
     Watch,
+    /// Opens a watch of namespaces and the Node.
+    WatchMetadata,
     /// Looks a pod up.
     Lookup,
     /// Lists the open watches.
@@ -66,6 +68,7 @@ impl CallKind {
             Self::List => Some(Operation::List),
             Self::Get => Some(Operation::Get),
             Self::Watch | Self::Watchers => Some(Operation::Watch),
+            Self::WatchMetadata => Some(Operation::Metadata),
             Self::Lookup => Some(Operation::Lookup),
             Self::Status | Self::Other => None,
         }
@@ -75,7 +78,7 @@ impl CallKind {
         match self {
             Self::List | Self::Get => RateClass::Pods,
             Self::Lookup => RateClass::Lookups,
-            Self::Watch => RateClass::Watches,
+            Self::Watch | Self::WatchMetadata => RateClass::Watches,
             Self::Watchers | Self::Status | Self::Other => RateClass::Others,
         }
     }

@@ -55,9 +55,11 @@ impl Denial {
                 ));
             }
             Self::Operation(grant, operation) => format!(
-                "the rule for this caller, --allow {:?}, leaves {} out of its methods",
+                "the rule for this caller, --allow {:?}, leaves {} out of its methods; change it to {} to allow the \
+                 call",
                 grant.rule,
-                operation.as_str()
+                operation.as_str(),
+                grant.rule_with(*operation)
             ),
         };
         Refusal::Forbidden(format!("{reason} (seen as: {peer})"))

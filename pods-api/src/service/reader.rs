@@ -11,8 +11,12 @@ use super::admission::Service;
 use super::caller::Caller;
 use super::refusal::Refusal;
 use crate::access::Grant;
+use crate::objects::ObjectKind;
 use crate::pod::{ArcCellGuard, ListAnswer, Record, Revision, Selector, Snapshot};
-use crate::watch::{ContainerFields, ContainerWatcher, Contract, View, WatchOptions, Watcher};
+use crate::watch::{
+    ContainerFields, ContainerWatcher, Contract, MetadataRequest, MetadataWatcher, View, WatchOptions,
+    Watcher,
+};
 use crate::wire::Mask;
 
 /// Reads pods on behalf of an admitted caller.
@@ -108,6 +112,20 @@ impl<'a> PodReader<'a> {
         };
         let watcher =
             self.service.hub.subscribe_to_containers(self.watch_options(selection, coalesce), fields, waker);
+        watcher.map_err(|error| self.service.log_if_exhausted(self.caller, error.into()))
+    }
+
+    /// Opens a watch of the Node, of the namespaces of the selected pods, or of both.
+    pub(crate) fn watch_metadata(
+        &self,
+        kinds: Vec<ObjectKind>,
+        selection: Selection,
+        coalesce: bool,
+        waker: &Waker,
+    ) -> Result<MetadataWatcher, Refusal> {
+        let request = MetadataRequest { kinds, has_details: self.grant.is_unrestricted() };
+        let options = self.watch_options(selection, coalesce);
+        let watcher = self.service.hub.subscribe_to_metadata(&options, request, waker);
         watcher.map_err(|error| self.service.log_if_exhausted(self.caller, error.into()))
     }
 

@@ -110,11 +110,6 @@ impl ContainerHub {
         }
     }
 
-    /// Whether this is an open watch of containers.
-    pub(crate) fn has_watch(&self, id: WatcherId) -> bool {
-        lock(&self.watches).contains(&id)
-    }
-
     /// Ends all watches.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);

@@ -25,6 +25,7 @@ use super::containers::{ContainerFields, ContainerHub, ContainerWatcher};
 use super::history::{History, HistoryLimits};
 use super::info::WatcherInfo;
 use super::listed::{ListEntry, ListedWatch};
+use super::metadata::{MetadataHub, MetadataRequest, MetadataWatcher};
 use super::options::WatchOptions;
 use super::publisher::Publisher;
 use super::registry::{Registration, Registry};
@@ -61,6 +62,7 @@ pub struct Hub {
 pub(super) struct HubState {
     pub(super) snapshot: Arc<ArcCell<Snapshot>>,
     pub(super) containers: Arc<ContainerHub>,
+    pub(super) metadata: MetadataHub,
     pub(super) meter: ByteMeter,
     pub(super) max_pinned_bytes: usize,
     registry: Mutex<Registry>,
@@ -96,6 +98,7 @@ impl Hub {
         let state = Arc::new(HubState {
             snapshot,
             containers: Arc::new(ContainerHub::new()),
+            metadata: MetadataHub::new(),
             meter,
             max_pinned_bytes,
             registry: Mutex::new(Registry::new(history.start.clone())),
@@ -170,6 +173,21 @@ impl Hub {
         &self.state.containers
     }
 
+    /// Opens a watch of namespaces and the Node. It wakes `waker` whenever it may have new events.
+    pub(crate) fn subscribe_to_metadata(
+        &self,
+        options: &WatchOptions,
+        request: MetadataRequest,
+        waker: &Waker,
+    ) -> Result<MetadataWatcher, SubscribeError> {
+        MetadataWatcher::open(self.state.clone(), options, request, waker)
+    }
+
+    /// What the watches of namespaces and the Node share.
+    pub(crate) fn metadata(&self) -> &MetadataHub {
+        &self.state.metadata
+    }
+
     /// Wakes `waker` after each publication until [`Hub::remove_waker`]. Each watch registers the waker of
     /// its worker, but the hub wakes each worker only once.
     pub fn add_waker(&self, waker: &Waker) -> WakerId {
@@ -185,6 +203,7 @@ impl Hub {
     pub fn close(&self) {
         self.state.registry().close();
         self.state.containers.close();
+        self.state.metadata.close();
         self.state.wakers.wake();
     }
 

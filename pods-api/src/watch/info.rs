@@ -12,13 +12,26 @@ use crate::wire::Mask;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatcherId(pub u64);
 
+/// What a watch sends, and through which API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WatchKind {
+    /// Pods, through this gRPC service.
+    Pods(Contract),
+    /// Pods, through the Kubernetes API.
+    KubernetesPods,
+    /// Containers.
+    Containers,
+    /// Namespaces and the Node.
+    Metadata,
+}
+
 /// A description of an open watch.
 #[derive(Debug, Clone)]
 pub struct WatcherInfo {
     /// The ID of the watch.
     pub id: WatcherId,
-    /// The called gRPC service. `None` for a watch of the Kubernetes API.
-    pub contract: Option<Contract>,
+    /// What it watches, and through which API.
+    pub kind: WatchKind,
     /// The fields that the client gets.
     pub fields: Mask,
     /// Selects the pods to watch. `None` selects all.

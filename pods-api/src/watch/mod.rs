@@ -14,12 +14,14 @@
 mod coalesced;
 mod containers;
 mod entry;
+mod event_queue;
 mod history;
 mod hub;
 mod info;
 mod listed;
 mod log;
 mod message;
+mod metadata;
 mod options;
 mod pending;
 mod publisher;
@@ -41,10 +43,12 @@ mod loom_tests;
 mod tests;
 
 pub(crate) use containers::{ContainerChange, ContainerFields, ContainerHub, ContainerWatcher};
+pub(crate) use event_queue::QueuedWatch;
 pub use hub::{Hub, SubscribeError};
-pub use info::{WatcherId, WatcherInfo};
+pub use info::{WatchKind, WatcherId, WatcherInfo};
 pub use listed::{ListEntry, ListedWatch};
 pub use message::EventMessage;
+pub(crate) use metadata::{MetadataHub, MetadataRequest, MetadataWatcher};
 pub use options::WatchOptions;
 pub use publisher::Publisher;
 pub use registry::EndReason;

@@ -56,6 +56,7 @@ impl EventSink for Publisher {
         self.limit_pinned_bytes(snapshot);
         let changed_pods = changes.iter().map(|change| change.record().uid());
         self.state.containers.note_changes(changed_pods.chain(&snapshot.reindexed));
+        self.state.metadata.note_changes(snapshot, changes);
         if !changes.is_empty() {
             self.state.wakers.wake();
         }

@@ -11,7 +11,7 @@ use crossbeam::utils::CachePadded;
 
 use super::entry::LogEntry;
 use super::history::HistoryStart;
-use super::info::{WatcherId, WatcherInfo};
+use super::info::{WatchKind, WatcherId, WatcherInfo};
 use super::listed::ListedWatch;
 use super::log::Log;
 use super::options::WatchOptions;
@@ -121,7 +121,7 @@ impl Registration {
     fn info(&self) -> WatcherInfo {
         WatcherInfo {
             id: self.id,
-            contract: Some(self.view.contract()),
+            kind: WatchKind::Pods(self.view.contract()),
             fields: self.view.mask().clone(),
             selector: self.selector.clone(),
             coalesce: self.coalesce,

@@ -19,6 +19,7 @@ mod inject;
 mod kubernetes;
 mod lookup;
 mod masks;
+mod metadata;
 mod names;
 mod operation;
 mod protocol;

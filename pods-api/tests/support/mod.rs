@@ -12,6 +12,7 @@ pub(crate) mod inject;
 pub(crate) mod kubernetes;
 pub(crate) mod leaderless;
 pub(crate) mod lookup;
+pub(crate) mod metadata;
 pub(crate) mod port;
 pub(crate) mod raw;
 pub(crate) mod release;

@@ -313,8 +313,13 @@ fn grpcurl_and_curl_commands_work_as_printed() {
             continue;
         }
         // A watch does not end, and the process of the lookup is in no pod.
-        let expected =
-            if command.contains("/WatchPods") { "INITIAL_SYNC_COMPLETE" } else { "Code: NotFound" };
+        let expected = if command.contains("/WatchPods") {
+            "INITIAL_SYNC_COMPLETE"
+        } else if command.contains("Metadata/Watch") {
+            "SYNCED"
+        } else {
+            "Code: NotFound"
+        };
         let output = tempfile::NamedTempFile::new().unwrap();
         let [stdout, stderr] = [(); 2].map(|()| output.as_file().try_clone().unwrap());
         let _child = ChildGuard(shell(&command).stdout(stdout).stderr(stderr).spawn().unwrap());

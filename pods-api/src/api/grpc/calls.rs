@@ -16,11 +16,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use tonic::Code;
 
-use super::containers;
 use super::counters::{Api, Method};
 use super::deadlines::Deadlines;
 use super::head::{Metadata, Route};
 use super::limits::{EVENT_COST, MESSAGE_COST};
+use super::node_watches;
 use super::options::LastMask;
 use super::request::WorkerRequest;
 use super::response::{self, ResponseHeads};
@@ -32,6 +32,7 @@ use super::watches::{PumpEnd, QUEUE_LOW_WATER};
 use crate::net::http2::{Connection, ErrorCode, RequestHead, StreamId};
 use crate::net::transport::{ShortQueue, WorkBudget};
 use crate::service::{Caller, Service};
+use crate::watch::QueuedWatch as _;
 use state::CallState;
 
 /// The open calls of one connection.
@@ -190,7 +191,10 @@ impl Calls {
                 }
             }
             // The server does not need the rest of this request.
-            Some(CallState::List(_) | CallState::Watch(_) | CallState::Containers(_)) | None => {}
+            Some(
+                CallState::List(_) | CallState::Watch(_) | CallState::Containers(_) | CallState::Metadata(_),
+            )
+            | None => {}
         }
     }
 
@@ -236,7 +240,8 @@ impl Calls {
                 end
             }
             CallState::Watch(watch) => watch.pump(http2, budget),
-            CallState::Containers(watcher) => containers::pump(watcher, http2, stream, budget),
+            CallState::Containers(watcher) => node_watches::pump(&mut **watcher, http2, stream, budget),
+            CallState::Metadata(watcher) => node_watches::pump(&mut **watcher, http2, stream, budget),
             CallState::Tower(_) => return self.pump_tower(http2, stream, budget),
         };
         match end {
@@ -297,6 +302,7 @@ impl Calls {
         match self.remove(stream, Code::ResourceExhausted) {
             Some(CallState::Watch(watch)) => watch.watcher.count_stalled(),
             Some(CallState::Containers(watcher)) => watcher.count_stalled(),
+            Some(CallState::Metadata(watcher)) => watcher.count_stalled(),
             _ => return,
         }
         self.log_slow_watch();
@@ -324,6 +330,7 @@ impl Calls {
             CallState::List(list) => counters.count_timed(list.api, Method::List, code, list.received_at),
             CallState::Watch(watch) => counters.count(watch.api, Method::Watch, code),
             CallState::Containers(_) => counters.count(Api::Node, Method::WatchContainers, code),
+            CallState::Metadata(_) => counters.count(Api::Node, Method::WatchMetadata, code),
             // Calls of health and reflection have no method, and are not counted.
             CallState::Tower(call) => {
                 if let Some(method) = call.method {

@@ -19,7 +19,7 @@ pub enum Api {
     V1alpha1,
     /// `/Pods/`, which kubernetes.io documents.
     Documented,
-    /// `/podsapi.v1.Node/` and `/podsapi.v1.Containers/`, which only this server has.
+    /// The services of the package `podsapi.v1`, which only this server has.
     Node,
 }
 
@@ -34,6 +34,8 @@ pub enum Method {
     Watch,
     /// podsapi.v1.Containers Watch.
     WatchContainers,
+    /// podsapi.v1.Metadata Watch.
+    WatchMetadata,
     /// podsapi.v1 Lookup.
     Lookup,
     /// podsapi.v1 WhoAmI.
@@ -61,11 +63,12 @@ impl Api {
 
 impl Method {
     /// Every method.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::List,
         Self::Get,
         Self::Watch,
         Self::WatchContainers,
+        Self::WatchMetadata,
         Self::Lookup,
         Self::WhoAmI,
         Self::Watchers,
@@ -80,7 +83,7 @@ impl Method {
     }
 
     pub(super) fn is_watch(self) -> bool {
-        matches!(self, Self::Watch | Self::WatchContainers)
+        matches!(self, Self::Watch | Self::WatchContainers | Self::WatchMetadata)
     }
 
     pub(super) fn call_kind(self) -> CallKind {
@@ -88,6 +91,7 @@ impl Method {
             Self::List => CallKind::List,
             Self::Get => CallKind::Get,
             Self::Watch | Self::WatchContainers => CallKind::Watch,
+            Self::WatchMetadata => CallKind::WatchMetadata,
             Self::Lookup => CallKind::Lookup,
             Self::WhoAmI => CallKind::Other,
             Self::Watchers => CallKind::Watchers,
@@ -103,6 +107,7 @@ impl Method {
             Self::Get => "GetPod",
             Self::Watch => "WatchPods",
             Self::WatchContainers => "WatchContainers",
+            Self::WatchMetadata => "WatchMetadata",
             Self::Lookup => "Lookup",
             Self::WhoAmI => "WhoAmI",
             Self::Watchers => "Watchers",

@@ -179,7 +179,7 @@ fn route(path: &[u8]) -> Result<Route, Status> {
                 method => Route::Tower(method),
             });
         }
-        b"podsapi.v1.Containers" => Api::Node,
+        b"podsapi.v1.Containers" | b"podsapi.v1.Metadata" => Api::Node,
         b"grpc.health.v1.Health"
         | b"grpc.reflection.v1.ServerReflection"
         | b"grpc.reflection.v1alpha.ServerReflection" => return Ok(Route::Tower(None)),
@@ -190,6 +190,9 @@ fn route(path: &[u8]) -> Result<Route, Status> {
         (Api::V1alpha1 | Api::Documented, b"ListPods") => Ok(Route::Worker(api, Method::List)),
         (Api::V1alpha1 | Api::Documented, b"GetPod") => Ok(Route::Worker(api, Method::Get)),
         (Api::V1alpha1 | Api::Documented, b"WatchPods") => Ok(Route::Worker(api, Method::Watch)),
+        (Api::Node, b"Watch") if service == b"podsapi.v1.Metadata" => {
+            Ok(Route::Worker(api, Method::WatchMetadata))
+        }
         (Api::Node, b"Watch") => Ok(Route::Worker(api, Method::WatchContainers)),
         _ => unknown(format!(
             "unknown method {} for service {}",

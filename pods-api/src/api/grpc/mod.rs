@@ -4,7 +4,6 @@
 
 mod calls;
 mod connection;
-mod containers;
 mod counters;
 mod deadlines;
 mod head;
@@ -13,6 +12,7 @@ mod list_call;
 mod lookup;
 mod message;
 mod node;
+mod node_watches;
 mod options;
 mod pods;
 mod request;

@@ -21,7 +21,7 @@ use super::tower::CountedAnswer;
 use crate::access::Resource;
 use crate::pod::Snapshot;
 use crate::service::{Caller, Lookups, Refusal, Service};
-use crate::watch::{Contract, WatcherInfo};
+use crate::watch::{Contract, WatchKind, WatcherInfo};
 
 /// The longest field mask, selector and path in a Watchers response, in bytes. Longer ones are shortened: a
 /// caller can have a thousand watches with 16 KiB of options each, and the response must fit into a message
@@ -101,13 +101,7 @@ impl NodeService {
     fn list_watches(&self, caller: &Caller) -> Result<WatchersResponse, Status> {
         let watches = self.service.watchers(caller)?;
         let pods = self.service.store.load_full();
-        let watchers = watches.iter().map(|watch| {
-            let mut watcher = describe(watch, &pods);
-            if self.service.hub.containers().has_watch(watch.id) {
-                Api::Node.as_str().clone_into(&mut watcher.server_api_version);
-            }
-            watcher
-        });
+        let watchers = watches.iter().map(|watch| describe(watch, &pods));
         Ok(WatchersResponse { watchers: watchers.collect() })
     }
 }
@@ -167,10 +161,12 @@ fn describe(info: &WatcherInfo, pods: &Snapshot) -> Watcher {
     let namespace = selector.and_then(|selector| selector.namespace());
     let visible = selector.and_then(|selector| selector.visible_namespaces()).unwrap_or_default();
     let visible_names: Vec<_> = visible.iter().map(ToString::to_string).collect();
-    let api = match info.contract {
-        Some(Contract::V1alpha1) => Api::V1alpha1.as_str(),
-        Some(Contract::Documented) => Api::Documented.as_str(),
-        None => "kubernetes",
+    let api = match info.kind {
+        WatchKind::Pods(Contract::V1alpha1) => Api::V1alpha1.as_str(),
+        WatchKind::Pods(Contract::Documented) => Api::Documented.as_str(),
+        WatchKind::KubernetesPods => "kubernetes",
+        WatchKind::Containers => Api::Node.as_str(),
+        WatchKind::Metadata => "podsapi.v1.Metadata",
     };
     Watcher {
         id: info.id.0,

@@ -8,7 +8,7 @@ use super::counters::{KubernetesRequestCounters, RequestKind};
 use super::timeline::PodTimeline;
 use crate::access::{Peer, Taken};
 use crate::pod::{Revision, Selector};
-use crate::watch::{Hub, ListEntry, ListedWatch, WatcherId, WatcherInfo};
+use crate::watch::{Hub, ListEntry, ListedWatch, WatchKind, WatcherId, WatcherInfo};
 use crate::wire::Mask;
 
 /// An open watch. Dropping it returns its part of the share, and removes it from the list.
@@ -88,7 +88,7 @@ impl ListedWatch for WatchEntry {
         let revision = Revision(self.revision.load(Ordering::Relaxed));
         WatcherInfo {
             id,
-            contract: None,
+            kind: WatchKind::KubernetesPods,
             fields: fields.clone(),
             selector: selector.clone(),
             coalesce: false,

@@ -10,7 +10,7 @@ use crate::api::kubernetes::KubernetesRequestCounters;
 use crate::proxy::{AgentProxy, AnswerPlace};
 use crate::service::{RefusalLog, RefusalReason};
 
-/// Requests by status code: the kubelet's metrics, and ours for podsapi.v1.Node.
+/// Requests by status code: the kubelet's metrics, and ours for podsapi.v1.
 pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> fmt::Result {
     scrape.counters(
         "kubelet_pod_requests",
@@ -43,7 +43,7 @@ pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> f
         .iter()
         .filter(|(api, ..)| *api == Api::Node)
         .map(|(_, method, code, count)| ([("method", method.as_str()), ("status_code", code)], count));
-    scrape.counters("pods_api_node_requests", "Calls of podsapi.v1.Node that ended", node_samples)
+    scrape.counters("pods_api_node_requests", "Calls of the services of podsapi.v1 that ended", node_samples)
 }
 
 /// Adds up the calls of these methods of the kubelet's API, by its version and by status code.

@@ -18,7 +18,9 @@ use futures_util::stream;
 use serde_json::json;
 
 use crate::api::kubernetes::options::{StartAt, WatchParameters};
-use crate::objects::{CachedObjects, ClusterObject, ObjectCache, ObjectKind, ObjectsByName, ObjectsState};
+use crate::objects::{
+    CachedObjects, ClusterObject, FollowProblem, ObjectCache, ObjectKind, ObjectsByName, ObjectsState,
+};
 use crate::pod::{Namespace, Revision, Selector};
 use format::ObjectFormat;
 use watch::ObjectWatch;
@@ -130,8 +132,12 @@ impl ObjectRequest {
 pub(super) fn problem(cache: &ObjectCache) -> Option<String> {
     let resource = cache.kind.resource();
     match &cache.borrow().state {
-        ObjectsState::Behind(reason) => Some(format!("the cached {resource} may be outdated: {reason}")),
-        ObjectsState::Stale(reason) => Some(format!("requests for {resource} are forwarded: {reason}")),
+        ObjectsState::Behind(FollowProblem { reason, .. }) => {
+            Some(format!("the cached {resource} may be outdated: {reason}"))
+        }
+        ObjectsState::Stale(FollowProblem { reason, .. }) => {
+            Some(format!("requests for {resource} are forwarded: {reason}"))
+        }
         _ => None,
     }
 }

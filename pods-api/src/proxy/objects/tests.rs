@@ -6,6 +6,7 @@ use super::*;
 use crate::api::kubernetes::options::StartAt;
 use crate::apiserver::{Event, ResourceVersion};
 use crate::objects::decode;
+use crate::pod::Snapshot;
 
 fn namespace(name: &str, version: u64, team: &str) -> Value {
     let metadata = json!({"name": name, "resourceVersion": version.to_string(), "labels": {"team": team}});
@@ -17,17 +18,23 @@ fn read(object: &Value) -> Arc<ClusterObject> {
 }
 
 fn list(cache: &ObjectCache, version: u64, items: &[Value]) {
-    cache.apply(Event::Listed(items.iter().map(read).collect(), ResourceVersion(version)));
+    cache.apply(
+        Event::Listed(items.iter().map(read).collect(), ResourceVersion(version)),
+        &Snapshot::default(),
+    );
 }
 
 fn change(cache: &ObjectCache, kind: &str, object: &Value) {
-    cache.apply(if kind == "DELETED" { Event::Deleted(read(object)) } else { Event::Changed(read(object)) });
+    cache.apply(
+        if kind == "DELETED" { Event::Deleted(read(object)) } else { Event::Changed(read(object)) },
+        &Snapshot::default(),
+    );
 }
 
 /// The namespaces `a` of the team `red` and `b` of the team `blue`, at version 10.
 fn cache() -> ObjectCache {
     let cache = ObjectCache::new(ObjectKind::Namespace, None);
-    cache.apply(Event::Watching);
+    cache.apply(Event::Watching, &Snapshot::default());
     list(&cache, 10, &[namespace("a", 3, "red"), namespace("b", 4, "blue")]);
     cache
 }

@@ -206,8 +206,9 @@ fn start_background(proxy: &Arc<AgentProxy>, api: &Arc<KubernetesApi>) -> JoinSe
     let mut background =
         JoinSet::from_iter([proxy.clone().start(api.clone(), Box::pin(std::future::pending()))]);
     let [follower, saver] = [proxy.clone(), proxy.clone()];
-    background
-        .spawn(async move { follower.objects.follow(&follower.api_server, follower.facts.clone()).await });
+    background.spawn(async move {
+        follower.objects.follow(&follower.api_server, follower.facts.clone(), &ArcCell::default()).await;
+    });
     background.spawn(async move {
         let _saving = saver.is_saving_over.subscribe();
         saver.objects.keep_saved(is_set(&saver.is_saving_over)).await;

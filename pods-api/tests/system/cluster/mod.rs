@@ -18,6 +18,7 @@ mod kubelet;
 mod kubernetes_api;
 mod libraries;
 mod lifecycle;
+mod metadata;
 mod moved;
 mod neighbours;
 mod node;

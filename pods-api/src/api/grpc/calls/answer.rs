@@ -4,12 +4,12 @@ use tonic::Code;
 
 use super::Calls;
 use super::state::CallState;
-use crate::api::grpc::containers;
 use crate::api::grpc::counters::{Api, Method};
 use crate::api::grpc::limits::TOWER_CALL_COST;
 use crate::api::grpc::list_call::ListCall;
 use crate::api::grpc::lookup;
 use crate::api::grpc::message;
+use crate::api::grpc::node_watches;
 use crate::api::grpc::pods::{self, PodsResponse};
 use crate::api::grpc::request::WorkerRequest;
 use crate::api::grpc::response;
@@ -18,7 +18,7 @@ use crate::api::grpc::watches::WatchCall;
 use crate::net::http2::{Connection, RequestHead, StreamId};
 use crate::net::transport::WorkBudget;
 use crate::pod::{ListAnswer, Revision};
-use crate::watch::{ContainerWatcher, Watcher};
+use crate::watch::Watcher;
 
 impl Calls {
     /// Answers a complete request, or opens its watch.
@@ -51,10 +51,30 @@ impl Calls {
         // The arms that return can leave the call open. All others end it with their outcome.
         let last_mask = &mut self.last_mask;
         let outcome = match method {
-            Method::WatchContainers => match containers::watch(reader, &metadata, &self.waker) {
-                Ok(watcher) => return self.start_container_watch(http2, stream, watcher, budget),
+            Method::WatchContainers => match node_watches::watch_containers(reader, &metadata, &self.waker) {
+                Ok(watcher) => {
+                    return self.start_node_watch(
+                        http2,
+                        stream,
+                        CallState::Containers(watcher.into()),
+                        budget,
+                    );
+                }
                 Err(status) => Err(status),
             },
+            Method::WatchMetadata => {
+                match node_watches::watch_metadata(reader, &metadata, &message, &self.waker) {
+                    Ok(watcher) => {
+                        return self.start_node_watch(
+                            http2,
+                            stream,
+                            CallState::Metadata(watcher.into()),
+                            budget,
+                        );
+                    }
+                    Err(status) => Err(status),
+                }
+            }
             Method::Watch => match pods::watch(reader, api, &metadata, last_mask) {
                 Ok(watcher) => return self.start_pod_watch(http2, stream, api, watcher, budget),
                 Err(status) => Err(status),
@@ -138,16 +158,16 @@ impl Calls {
         self.pump(http2, stream, budget);
     }
 
-    /// Adds a watch of containers to the open calls, and sends its head and its first messages.
-    fn start_container_watch(
+    /// Adds a watch of containers or of metadata to the open calls, and sends its head and its first messages.
+    fn start_node_watch(
         &mut self,
         http2: &mut Connection,
         stream: StreamId,
-        watcher: ContainerWatcher,
+        watch: CallState,
         budget: &mut WorkBudget,
     ) {
         self.heads.send(http2, stream, None);
-        self.insert(stream, CallState::Containers(Box::new(watcher)));
+        self.insert(stream, watch);
         self.pump(http2, stream, budget);
     }
 

@@ -6,7 +6,7 @@ use crate::api::grpc::request::WorkerRequest;
 use crate::api::grpc::tower::TowerCall;
 use crate::api::grpc::watches::WatchCall;
 use crate::net::http2::RequestHead;
-use crate::watch::ContainerWatcher;
+use crate::watch::{ContainerWatcher, MetadataWatcher};
 
 /// An open call, and what it waits for.
 pub(in crate::api::grpc) enum CallState {
@@ -18,6 +18,8 @@ pub(in crate::api::grpc) enum CallState {
     Watch(WatchCall),
     /// The next change of its containers.
     Containers(Box<ContainerWatcher>),
+    /// The next change of its namespaces or of the Node.
+    Metadata(Box<MetadataWatcher>),
     /// The answer of a tower service.
     Tower(TowerCall),
 }
@@ -32,7 +34,7 @@ impl CallState {
         match self {
             Self::Request(request) => REQUEST_BYTES + request.head.as_ref().map_or(0, RequestHead::size),
             Self::List(call) => call.parts.unsent_bytes(),
-            Self::Watch(_) | Self::Containers(_) => 0,
+            Self::Watch(_) | Self::Containers(_) | Self::Metadata(_) => 0,
             Self::Tower(call) => call.expected_bytes,
         }
     }
@@ -41,7 +43,7 @@ impl CallState {
     pub(super) fn has_head(&self) -> bool {
         match self {
             Self::Request(_) => false,
-            Self::List(_) | Self::Watch(_) | Self::Containers(_) => true,
+            Self::List(_) | Self::Watch(_) | Self::Containers(_) | Self::Metadata(_) => true,
             Self::Tower(call) => call.has_head,
         }
     }

@@ -1,0 +1,171 @@
+//! Connects the store and the cache of objects with the watches of namespaces and the Node.
+//!
+//! A watch reads the objects and their changes from their cache, [`crate::objects`]. Which namespaces it
+//! sends depends on the pods, so the store logs each pod that may have entered or left a selection. It does
+//! that only while there is a watch, and at a cost that depends neither on the number of pods nor on that of
+//! namespaces.
+
+mod kind;
+mod selected_pods;
+mod status;
+#[cfg(test)]
+#[cfg(not(feature = "loom"))]
+mod tests;
+mod watcher;
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use pods_api_proto::podsapi::v1::KindStatus;
+use tokio::time::{Instant, timeout_at};
+
+pub(crate) use self::watcher::{MetadataRequest, MetadataWatcher};
+use super::log::Log;
+use super::wakers::Wakers;
+use crate::objects::{ClusterObjects, ObjectCache, ObjectKind};
+use crate::pod::{ChangeKind, NodeName, PodChange, PodUid, Snapshot};
+use crate::util::lock;
+
+/// For how long a kind still counts as wanted after its last watch has ended. An agent that gives up, and is
+/// restarted, returns within this time.
+const WANTED_FOR: Duration = Duration::from_mins(10);
+
+/// What the watches of metadata share.
+#[derive(Debug)]
+pub(crate) struct MetadataHub {
+    /// Set before the workers have clients, unless the API server is no source.
+    source: OnceLock<ObjectSource>,
+    /// The pods that were added, relabelled or deleted, or whose tombstones have gone. The store appends.
+    pods: Log<PodUid>,
+    /// The number of open watches of each kind. A watch counts itself before it loads the pods, and the store
+    /// reads the count after it has published them. Both use `SeqCst`, so that one of them sees the other.
+    open: [AtomicUsize; ObjectKind::ALL.len()],
+    /// When a watch of each kind has last ended. Workers write it, and the threads that report read it.
+    last_end: Mutex<[Option<Instant>; ObjectKind::ALL.len()]>,
+    /// Whether the server shuts down. Waking the workers orders the accesses.
+    is_closed: AtomicBool,
+    /// The workers that have a watch of metadata.
+    wakers: Wakers,
+}
+
+#[derive(Debug)]
+struct ObjectSource {
+    objects: Arc<ClusterObjects>,
+    node: NodeName,
+}
+
+impl MetadataHub {
+    pub(super) fn new() -> Self {
+        Self {
+            source: OnceLock::new(),
+            pods: Log::new(),
+            open: Default::default(),
+            last_end: Mutex::default(),
+            is_closed: AtomicBool::new(false),
+            wakers: Wakers::new(),
+        }
+    }
+
+    /// Sets the cache that watches read, and the name of the own Node. Without it, they say that the API
+    /// server is no source.
+    pub(crate) fn set_source(&self, objects: Arc<ClusterObjects>, node: NodeName) {
+        let _ = self.source.set(ObjectSource { objects, node });
+    }
+
+    /// Wakes the watches after each change of the cache, and when the wait for a first list is over. Runs
+    /// until it is dropped, if there is a cache.
+    pub(crate) async fn relay(&self) {
+        let Some(ObjectSource { objects, .. }) = self.source.get() else { return };
+        tokio::join!(
+            self.relay_kind(objects.get(ObjectKind::Node)),
+            self.relay_kind(objects.get(ObjectKind::Namespace))
+        );
+    }
+
+    async fn relay_kind(&self, cache: &ObjectCache) {
+        let mut changes = cache.subscribe();
+        loop {
+            let deadline = changes.borrow_and_update().start_deadline();
+            self.wakers.wake();
+            // The cache has the sender, so neither wait fails.
+            if let Some(deadline) = deadline {
+                let _ = timeout_at(deadline, changes.changed()).await;
+            } else {
+                let _ = changes.changed().await;
+            }
+        }
+    }
+
+    /// Returns the status of each kind that a client watches, or has watched lately.
+    pub(crate) fn wanted(&self) -> Vec<(ObjectKind, KindStatus)> {
+        let last_end = *lock(&self.last_end);
+        let mut wanted = Vec::new();
+        for kind in ObjectKind::ALL {
+            let has_ended_lately = last_end[kind as usize].is_some_and(|end| end.elapsed() < WANTED_FOR);
+            if !self.is_watched(kind) && !has_ended_lately {
+                continue;
+            }
+            let Some(source) = self.source.get() else {
+                wanted.push((kind, status::without_api_server()));
+                continue;
+            };
+            let cached = source.objects.get(kind).borrow();
+            // While the first list is under way, nothing is wrong yet.
+            if cached.start_deadline().is_none() {
+                wanted.push((kind, status::of(&cached, true)));
+            }
+        }
+        wanted
+    }
+
+    /// Notifies the watches of namespaces of the pods that they have to look at.
+    pub(super) fn note_changes(&self, snapshot: &Snapshot, changes: &[Arc<PodChange>]) {
+        if !self.is_watched(ObjectKind::Namespace) {
+            return;
+        }
+        let changed = changes.iter().filter(|change| can_change_selection(change));
+        let mut has_news = false;
+        for uid in changed.map(|change| change.record().uid()).chain(&snapshot.forgotten) {
+            self.pods.append(uid.clone());
+            has_news = true;
+        }
+        if has_news {
+            self.wakers.wake();
+        }
+    }
+
+    /// Ends all watches.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        self.wakers.wake();
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
+    fn is_watched(&self, kind: ObjectKind) -> bool {
+        self.open[kind as usize].load(Ordering::SeqCst) > 0
+    }
+
+    /// Counts a new watch, and starts the cache of its kind. Returns that cache.
+    fn add_watch(&self, kind: ObjectKind) -> Option<&ObjectCache> {
+        self.open[kind as usize].fetch_add(1, Ordering::SeqCst);
+        let source = self.source.get()?;
+        let cache = source.objects.get(kind);
+        cache.start(&source.node);
+        Some(cache)
+    }
+
+    fn remove_watch(&self, kind: ObjectKind) {
+        lock(&self.last_end)[kind as usize] = Some(Instant::now());
+        self.open[kind as usize].fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// Selectors of gRPC look only at the namespace and the labels of a pod.
+fn can_change_selection(change: &PodChange) -> bool {
+    change.kind() != ChangeKind::Modified
+        || change.old_state().is_some_and(|old| old.labels() != change.record().labels())
+}

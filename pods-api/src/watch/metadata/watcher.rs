@@ -1,0 +1,168 @@
+//! An open watch of metadata, and its messages. The worker of the client's connection owns the watch.
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use pods_api_proto::podsapi::v1::metadata_event::Type;
+use pods_api_proto::podsapi::v1::{self, KindStatus, MetadataEvent, ObjectMetadata};
+
+use super::kind::KindWatch;
+use super::selected_pods::SelectedPods;
+use crate::objects::{ClusterObject, ObjectCache, ObjectKind};
+use crate::watch::event_queue::{EventQueue, QueuedEvent, QueuedWatch};
+use crate::watch::hub::HubState;
+use crate::watch::{EndReason, SubscribeError, WakerId, WatchKind, WatchOptions};
+
+/// What a client wants to watch.
+#[derive(Debug)]
+pub(crate) struct MetadataRequest {
+    /// Each at most once.
+    pub(crate) kinds: Vec<ObjectKind>,
+    /// Whether the reason of a status may have the error of an attempt.
+    pub(crate) has_details: bool,
+}
+
+/// An open watch of namespaces and the Node. Dropping it closes the watch.
+#[derive(Debug)]
+pub(crate) struct MetadataWatcher {
+    hub: Arc<HubState>,
+    kinds: Vec<ObjectKind>,
+    /// One for each kind. Empty after the watch has ended as slow, so that it keeps no log in memory.
+    watches: Vec<KindWatch>,
+    queue: EventQueue<WaitingEvent>,
+    is_marker_queued: bool,
+    waker: WakerId,
+}
+
+/// An event in the queue. It shares its object with the cache, and is encoded only when it is sent.
+#[derive(Debug, Clone)]
+pub(super) enum WaitingEvent {
+    Updated(ObjectKind, Arc<ClusterObject>),
+    Removed(ObjectKind, Arc<ClusterObject>),
+    Status(ObjectKind, KindStatus),
+    Synced,
+}
+
+impl MetadataWatcher {
+    /// Opens a watch, and starts the caches of its kinds. The hub wakes `waker` after each change.
+    pub(in crate::watch) fn open(
+        hub: Arc<HubState>,
+        options: &WatchOptions,
+        MetadataRequest { kinds, has_details }: MetadataRequest,
+        waker: &Waker,
+    ) -> Result<Self, SubscribeError> {
+        let queue = EventQueue::open(hub.clone(), options, WatchKind::Metadata)?;
+        if hub.metadata.is_closed() {
+            return Err(SubscribeError::Closed);
+        }
+
+        let waker = hub.metadata.wakers.add(waker);
+        let mut watches = Vec::new();
+        for &kind in &kinds {
+            let cache = hub.metadata.add_watch(kind).map(ObjectCache::subscribe);
+            let pods = match kind {
+                ObjectKind::Namespace => {
+                    Some(SelectedPods::new(options.selector.clone(), &hub.metadata.pods, &hub.snapshot))
+                }
+                ObjectKind::Node => None,
+            };
+            watches.push(KindWatch::new(kind, cache, pods, has_details));
+        }
+        Ok(Self { hub, kinds, watches, queue, is_marker_queued: false, waker })
+    }
+}
+
+impl QueuedWatch for MetadataWatcher {
+    type Message = MetadataEvent;
+
+    fn fill(&mut self) {
+        if self.queue.is_lagged() {
+            return;
+        }
+        let waiting_before = self.queue.len();
+        for watch in &mut self.watches {
+            watch.fill(&self.hub.snapshot, &mut self.queue);
+        }
+        if !self.is_marker_queued && self.watches.iter().all(KindWatch::is_synced) {
+            self.queue.push(WaitingEvent::Synced);
+            self.is_marker_queued = true;
+        }
+
+        self.queue.set_remembered_ids(self.watches.iter().map(KindWatch::remembered_ids).sum());
+        self.queue.end_burst(waiting_before);
+        if self.queue.is_lagged() {
+            self.watches.clear();
+        }
+    }
+
+    fn next_event(&mut self) -> Result<Option<Arc<MetadataEvent>>, EndReason> {
+        let Some(event) = self.queue.pop(self.hub.metadata.is_closed())? else { return Ok(None) };
+        let message = event.into_message();
+        self.queue.count_sent(&message, message.r#type() == Type::Synced);
+        Ok(Some(Arc::new(message)))
+    }
+
+    fn count_stalled(&self) {
+        self.queue.count_stalled();
+    }
+}
+
+impl Drop for MetadataWatcher {
+    fn drop(&mut self) {
+        self.hub.metadata.wakers.remove(self.waker);
+        for kind in &self.kinds {
+            self.hub.metadata.remove_watch(*kind);
+        }
+    }
+}
+
+impl WaitingEvent {
+    fn into_message(self) -> MetadataEvent {
+        match self {
+            Self::Updated(kind, object) => {
+                MetadataEvent { object: Some(object.to_message()), ..message(Type::Updated, kind) }
+            }
+            Self::Removed(kind, object) => {
+                let ObjectMetadata { name, uid, .. } = object.to_message();
+                let object = ObjectMetadata { name, uid, ..ObjectMetadata::default() };
+                MetadataEvent { object: Some(object), ..message(Type::Removed, kind) }
+            }
+            Self::Status(kind, status) => {
+                MetadataEvent { status: Some(status), ..message(Type::Status, kind) }
+            }
+            Self::Synced => MetadataEvent { r#type: Type::Synced.into(), ..MetadataEvent::default() },
+        }
+    }
+}
+
+impl QueuedEvent for WaitingEvent {
+    /// The kind, and the name of the object.
+    type Key = (Option<ObjectKind>, Option<Box<str>>);
+
+    fn key(&self) -> Self::Key {
+        match self {
+            Self::Updated(kind, object) | Self::Removed(kind, object) => {
+                (Some(*kind), Some(object.name.clone()))
+            }
+            Self::Status(kind, _) => (Some(*kind), None),
+            Self::Synced => (None, None),
+        }
+    }
+
+    fn held_bytes(&self) -> usize {
+        match self {
+            Self::Updated(_, object) | Self::Removed(_, object) => object.text_bytes(),
+            Self::Status(_, status) => status.reason.len(),
+            Self::Synced => 0,
+        }
+    }
+}
+
+/// A message with only its type and its kind.
+fn message(r#type: Type, kind: ObjectKind) -> MetadataEvent {
+    let kind = match kind {
+        ObjectKind::Namespace => v1::ObjectKind::Namespace,
+        ObjectKind::Node => v1::ObjectKind::Node,
+    };
+    MetadataEvent { r#type: r#type.into(), kind: kind.into(), ..MetadataEvent::default() }
+}

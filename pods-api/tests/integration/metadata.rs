@@ -1,0 +1,204 @@
+//! The stream of namespaces and the Node, with an API server that the tests control. `cluster::metadata` has
+//! the real one.
+
+use std::fs;
+
+use pods_api::wire::{encode_pod, parse_json};
+use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
+use pods_api_proto::podsapi::v1::ObjectKind::{Namespace, Node};
+use pods_api_proto::podsapi::v1::kind_status::State;
+use serde_json::json;
+use tempfile::TempDir;
+use tonic::Code;
+
+use crate::harness::{Server, Setup, TIMEOUT, eventually, succeed};
+use crate::raw::RawClient;
+use crate::support::metadata::MetadataFollower;
+
+const WATCH: &str = "/podsapi.v1.Metadata/Watch";
+
+/// A cluster with the namespaces `kube-system`, `shop` and `bank`. The last two have a pod on the node.
+struct Cluster {
+    api_server: FakeApiServer,
+    _listener: TlsListener,
+    files: TempDir,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let api_server = FakeApiServer::new(|pod| {
+            encode_pod(&parse_json(pod.to_string().as_bytes()).unwrap()).unwrap().to_vec()
+        });
+        api_server.change(|cluster| {
+            cluster.put("namespaces", json!({"metadata": {"name": "kube-system", "uid": "cluster-1"}}));
+            cluster.add_namespace("bank");
+            cluster.create("web");
+            let metadata = json!({"namespace": "bank", "name": "teller", "uid": "teller"});
+            cluster.put("pods", json!({"metadata": metadata, "spec": {"nodeName": "node-1"}}));
+        });
+        let listener = api_server.listen();
+        let files = tempfile::tempdir().unwrap();
+        let kubeconfig = json!({
+            "clusters": [{"name": "c", "cluster": {"server": listener.url, "insecure-skip-tls-verify": true}}],
+            "users": [{"name": "u", "user": {"token": "t"}}],
+            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+            "current-context": "x",
+        });
+        fs::write(files.path().join("kubeconfig"), kubeconfig.to_string()).unwrap();
+        Self { api_server, _listener: listener, files }
+    }
+
+    fn start(&self, arguments: &[&str]) -> Server {
+        let files = self.files.path().display();
+        let own = [format!("--kubeconfig={files}/kubeconfig"), format!("--state-dir={files}/state")];
+        Setup::new().arguments(&["--sources=apiserver", &own[0], &own[1]]).arguments(arguments).start()
+    }
+
+    fn label_shop(&self, team: &str) {
+        let metadata = json!({"name": "shop", "uid": "shop-1", "labels": {"team": team}});
+        self.api_server.cluster().put("namespaces", json!({"metadata": metadata}));
+    }
+
+    /// The lists and watches of namespaces and of nodes.
+    fn requests(&self) -> [usize; 2] {
+        ["/namespaces?", "/nodes?"].map(|text| self.api_server.count(text))
+    }
+}
+
+fn until_team(client: &mut MetadataFollower, team: &str) {
+    let team = Some(team.to_owned());
+    client.until("the label", |seen| {
+        seen.get(Namespace, "shop").is_some_and(|shop| shop.labels.get("team") == team.as_ref())
+    });
+}
+
+/// The rule for the user of the test, with these options.
+fn rule(options: &str) -> String {
+    format!("uid={}{options}", rustix::process::geteuid().as_raw())
+}
+
+#[test]
+fn ten_clients_cost_one_list_and_one_watch_and_no_client_costs_none() {
+    let cluster = Cluster::new();
+    let server = cluster.start(&[]);
+    assert!(!succeed(&mut server.client_command(&["doctor"])).contains("metadata"));
+    assert_eq!(cluster.requests(), [0, 0]);
+
+    let mut of_node = MetadataFollower::new(&server.socket(), &[Node]);
+    assert_eq!(of_node.until_state(State::Current).names(), ["node-1"]);
+    assert_eq!(cluster.requests(), [0, 2]);
+
+    let mut clients: Vec<_> = (0..10).map(|_| MetadataFollower::new(&server.socket(), &[])).collect();
+    for client in &mut clients {
+        let seen = client.until_state(State::Current);
+        assert_eq!(seen.names(), ["bank", "shop", "node-1"]);
+        assert_eq!(seen.statuses[&Namespace].cluster_uid, "cluster-1");
+    }
+    cluster.label_shop("red");
+    for client in &mut clients {
+        until_team(client, "red");
+    }
+    assert_eq!(cluster.requests(), [2, 2]);
+
+    let watchers = succeed(&mut server.client_command(&["get", "watches", "-o", "wide"]));
+    assert_eq!(watchers.matches("podsapi.v1.Metadata").count(), 11, "{watchers}");
+    drop(clients);
+    let ended = r#"pods_api_node_requests_total{method="WatchMetadata",status_code="Canceled"}"#;
+    eventually("the calls to be counted", TIMEOUT, || (server.metric(ended) == Some(10.0)).then_some(()));
+}
+
+#[test]
+fn missing_permission_is_explained_and_one_that_is_granted_later_works() {
+    let cluster = Cluster::new();
+    cluster.api_server.cluster().forbidden_resource = Some("namespaces");
+    let server = cluster.start(&[]);
+    assert!(server.client(&["doctor"]).status.success(), "nobody has asked");
+
+    let mut client = MetadataFollower::new(&server.socket(), &[]);
+    let seen = client.until("the Node", |seen| seen.get(Node, "node-1").is_some());
+    assert_eq!(seen.names(), ["node-1"]);
+    let seen = client.until("the refusal", |seen| seen.statuses[&Namespace].state() == State::Forbidden);
+    assert!(seen.statuses[&Namespace].reason.contains("may not list and watch namespaces"));
+    let doctor = server.client(&["doctor"]);
+    assert!(
+        !doctor.status.success() && String::from_utf8_lossy(&doctor.stdout).contains("grant it"),
+        "{doctor:?}"
+    );
+
+    cluster.api_server.cluster().forbidden_resource = None;
+    assert_eq!(client.until_state(State::Current).names(), ["bank", "shop", "node-1"]);
+    assert!(server.client(&["doctor"]).status.success());
+}
+
+#[test]
+fn server_without_the_api_server_says_so() {
+    let server = Setup::new().examples().start();
+    let mut client = MetadataFollower::new(&server.socket(), &[]);
+    let seen = client.until_state(State::NoApiServer);
+    assert!(seen.objects.is_empty() && seen.statuses.len() == 2, "{seen:?}");
+}
+
+#[test]
+fn saved_objects_are_served_after_a_restart_in_an_outage() {
+    let cluster = Cluster::new();
+    let mut server = cluster.start(&[]);
+    let mut client = MetadataFollower::new(&server.socket(), &[]);
+    cluster.label_shop("red");
+    until_team(&mut client, "red");
+    let before = client.until_state(State::Current).objects.clone();
+    drop(client);
+
+    cluster.api_server.set_unreachable(true);
+    assert!(server.stop().success());
+    server.restart();
+    let mut client = MetadataFollower::new(&server.socket(), &[]);
+    let seen = client.until_state(State::Outdated);
+    assert_eq!((&seen.objects, &*seen.statuses[&Namespace].cluster_uid), (&before, "cluster-1"));
+    assert!(seen.statuses[&Node].reason.contains("the API server"), "{seen:?}");
+
+    cluster.label_shop("blue");
+    cluster.api_server.set_unreachable(false);
+    until_team(&mut client, "blue");
+}
+
+#[test]
+fn restricted_caller_needs_the_method_and_gets_only_its_namespaces() {
+    let cluster = Cluster::new();
+    for (options, advice) in [
+        (",namespaces=shop", ",namespaces=shop,methods=list+get+watch+lookup+metadata"),
+        (",profile=no-env", ",profile=no-env,methods=list+get+watch+lookup+metadata"),
+        (",methods=watch,fields=spec,status", ",fields=spec,status,methods=watch+metadata"),
+    ] {
+        let server = cluster.start(&["--allow", &rule(options)]);
+        let answer = RawClient::connect(&server.socket()).run(WATCH, &[], &[]);
+        let (code, message) = answer.status();
+        assert!(code == Code::PermissionDenied && message.contains(&rule(advice)), "{message}");
+    }
+    assert_eq!(cluster.requests(), [0, 0]);
+
+    let server = cluster.start(&["--allow", &rule(",namespaces=shop,methods=metadata")]);
+    let mut client = MetadataFollower::new(&server.socket(), &[Namespace]);
+    let seen = client.until_state(State::Current);
+    assert_eq!((seen.names(), &*seen.statuses[&Namespace].cluster_uid), (vec!["shop"], "cluster-1"));
+}
+
+#[test]
+fn rule_with_all_methods_on_pods_stays_unrestricted_but_lacks_the_stream() {
+    let server = Setup::new().arguments(&["--allow", &rule(",methods=list+get+watch+lookup")]).start();
+    assert_eq!(RawClient::connect(&server.socket()).run(WATCH, &[], &[]).code(), Code::PermissionDenied);
+    let doctor = succeed(&mut server.client_command(&["doctor"]));
+    assert!(doctor.contains("accepting connections"), "only an unrestricted caller gets details: {doctor}");
+}
+
+#[test]
+fn invalid_requests_are_refused() {
+    let server = Setup::new().start();
+    let mut client = RawClient::connect(&server.socket());
+    // The kinds 0 and 7, and a message that breaks off.
+    for message in [&[8, 0][..], &[8, 7], &[10, 9]] {
+        assert_eq!(client.run(WATCH, message, &[]).code(), Code::InvalidArgument, "{message:?}");
+    }
+    for name in ["x-kubernetes-fieldmask", "x-pods-api-resume", "x-pods-api-labels", "x-pods-api-slow"] {
+        assert_eq!(client.run(WATCH, &[], &[(name, "!!")]).code(), Code::InvalidArgument, "{name}");
+    }
+}
