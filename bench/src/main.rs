@@ -28,6 +28,7 @@ mod kernel;
 mod launch;
 mod load;
 mod measure;
+mod namespaces;
 mod neighbour;
 mod peaks;
 mod report;

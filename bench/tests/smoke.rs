@@ -135,6 +135,15 @@ fn peaks_are_measured_in_each_situation() {
 }
 
 #[test]
+fn client_gets_the_same_bytes_with_few_and_with_many_namespaces() {
+    let output = bench(&["namespaces", "--quick", "--json", "--ours", &pods_api()]);
+    let run: Value = serde_json::from_str(&stdout(&output)).unwrap();
+    let namespaces = &run["experiments"][0];
+    assert_budgets_are_measured(namespaces);
+    assert_eq!(figure(namespaces, "bytes that a client receives", "many over few"), 1.0);
+}
+
+#[test]
 fn density_fits_growth_over_its_nodes() {
     let output = bench(&[
         "density",

@@ -1,4 +1,5 @@
 //! Creates, changes and deletes pods at random, through the API server and in the manifests directory.
+//! Also changes the labels of their namespace and of the Node.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,6 +12,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{sleep, timeout};
 
+use super::clients::ExpectedMetadata;
 use super::pods::{PodState, PodStates};
 use crate::generate::Random;
 use crate::load::{API_SERVER, ApiConnection, ClientKind, TlsEndpoint};
@@ -22,6 +24,8 @@ const AGENTS: [(&str, &str); 4] =
     [("agent", "node"), ("agent", "cluster"), ("reader", "node"), ("agent", "node")];
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
+const NAMESPACE: &str = "/api/v1/namespaces/default";
+const SYSTEM_NAMESPACE: &str = "/api/v1/namespaces/kube-system";
 /// The names that other pods take turns with. So a new pod can have the name of one that still terminates.
 const NAMES: usize = 12;
 const PAUSE: Duration = Duration::from_millis(400);
@@ -107,6 +111,15 @@ impl Churn {
             "--clusterrole=reader",
             "--serviceaccount=default:reader",
         ])?;
+        // The server has the kubelet's credentials, which may not read namespaces.
+        node.kubectl(&["create", "clusterrole", "namespaces", "--verb=list,watch", "--resource=namespaces"])?;
+        node.kubectl(&[
+            "create",
+            "clusterrolebinding",
+            "nodes",
+            "--clusterrole=namespaces",
+            "--group=system:nodes",
+        ])?;
         let lifetime = format!("--duration={}s", duration.as_secs() + 3_600);
         let token = |of: &[&str]| {
             node.kubectl(&[&["create", "token", &lifetime], of].concat()).map(|token| token.trim().to_owned())
@@ -170,6 +183,20 @@ impl Churn {
         let list = timeout(TIMEOUT, async { self.api.connect().await?.get(PODS).await }).await??;
         Ok(PodState::read_list(&serde_json::from_slice(&list)?))
     }
+
+    /// The Node and the namespace of the pods, as the API server has them.
+    pub(super) async fn metadata(&self) -> anyhow::Result<ExpectedMetadata> {
+        let read = async {
+            let mut api = self.api.connect().await?;
+            let mut get = async |path: &str| anyhow::Ok(serde_json::from_slice(&api.get(path).await?)?);
+            Ok(ExpectedMetadata::new(&[
+                get(&node_path()).await?,
+                get(NAMESPACE).await?,
+                get(SYSTEM_NAMESPACE).await?,
+            ]))
+        };
+        timeout(TIMEOUT, read).await?
+    }
 }
 
 impl ApiServer {
@@ -197,8 +224,13 @@ impl Changer {
             8..=11 => api.delete(&path).await,
             12..=13 => api.delete(&format!("{path}?gracePeriodSeconds=0")).await,
             14..=18 => {
-                api.patch(&path, &json!({"metadata": {"labels": {"version": self.version.to_string()}}}))
-                    .await
+                let labels = json!({"metadata": {"labels": {"version": self.version.to_string()}}});
+                match kind {
+                    17 => api.patch(NAMESPACE, &labels).await?,
+                    18 => api.patch(&node_path(), &labels).await?,
+                    _ => {}
+                }
+                api.patch(&path, &labels).await
             }
             _ => {
                 for number in 0..BURST {
@@ -222,6 +254,10 @@ impl Changer {
         fs::write(&hidden, pod.to_string())?;
         Ok(fs::rename(hidden, &self.manifest)?)
     }
+}
+
+fn node_path() -> String {
+    format!("/api/v1/nodes/{NODE_NAME}")
 }
 
 fn pod(name: &str, restart_policy: &str, script: &str) -> Value {

@@ -5,6 +5,7 @@
 
 mod grpc;
 mod informer;
+mod metadata;
 mod tracer;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -24,6 +25,8 @@ use crate::load::TlsEndpoint;
 use grpc::GrpcWatch;
 use informer::Informer;
 pub(super) use informer::is_from_cache;
+pub(super) use metadata::ExpectedMetadata;
+use metadata::MetadataClient;
 use tracer::Tracer;
 
 const RETRY: Duration = Duration::from_millis(200);
@@ -35,6 +38,7 @@ const FORWARDED: &str = "forwarded watch";
 /// All clients. They end with the runtime.
 pub(super) struct Clients {
     watchers: Vec<Arc<Client>>,
+    of_metadata: Vec<Arc<MetadataClient>>,
     tracer: Tracer,
     shared: Arc<SharedRecord>,
 }
@@ -87,6 +91,7 @@ impl Clients {
     ) -> anyhow::Result<Self> {
         let shared = Arc::<SharedRecord>::default();
         let mut clients = Vec::new();
+        let mut of_metadata = Vec::new();
         let socket = node.path("/run/pods-api/pods-api.sock");
         let grpc = |configure: fn(_) -> _| Protocol::Grpc(GrpcWatch::new(socket.clone(), configure));
         let endpoint = Box::new(TlsEndpoint::new(TLS_ADDRESS.parse()?, server.authority())?);
@@ -114,8 +119,14 @@ impl Clients {
                 clients.push(client.clone());
                 runtime.spawn(async move { client.run(protocol).await });
             }
+
+            let name = format!("the {speed} watch of metadata");
+            let client = Arc::new(MetadataClient::new(name, is_slow, shared.clone()));
+            of_metadata.push(client.clone());
+            let socket = socket.clone();
+            runtime.spawn(async move { client.run(socket).await });
         }
-        Ok(Self { watchers: clients, tracer: Tracer::start(runtime, socket), shared })
+        Ok(Self { watchers: clients, of_metadata, tracer: Tracer::start(runtime, socket), shared })
     }
 
     pub(super) fn set_slow(&self, may_be_slow: bool) {
@@ -131,6 +142,11 @@ impl Clients {
             Some(format!("{} {problem}", client.name))
         });
         of_watcher.or_else(|| self.tracer.check(expected).err().map(|error| format!("the tracer: {error:#}")))
+    }
+
+    /// Describes the first client that has another namespace or Node than the API server.
+    pub(super) fn metadata_difference(&self, expected: &ExpectedMetadata) -> Option<String> {
+        self.of_metadata.iter().find_map(|client| client.difference(expected))
     }
 
     /// Describes the first client that lacks a pod or its labels. Statuses and deletions can also differ
@@ -166,12 +182,8 @@ impl Client {
         }
     }
 
-    /// Counts an event, and takes its time for it.
     async fn work(&self) {
-        self.shared.events.fetch_add(1, Ordering::Relaxed);
-        if self.is_slow && self.shared.may_be_slow.load(Ordering::Relaxed) {
-            sleep(SLOWNESS).await;
-        }
+        self.shared.work(self.is_slow).await;
     }
 
     /// Replaces all pods.
@@ -242,7 +254,21 @@ impl Client {
     }
 
     fn report(&self, finding: &str) {
-        lock(&self.shared.findings).insert(format!("{:.0}: {} {finding}", jiff::Timestamp::now(), self.name));
+        self.shared.report(&self.name, finding);
+    }
+}
+
+impl SharedRecord {
+    /// Counts an event, and takes a client's time for it.
+    async fn work(&self, is_slow: bool) {
+        self.events.fetch_add(1, Ordering::Relaxed);
+        if is_slow && self.may_be_slow.load(Ordering::Relaxed) {
+            sleep(SLOWNESS).await;
+        }
+    }
+
+    fn report(&self, client: &str, finding: &str) {
+        lock(&self.findings).insert(format!("{:.0}: {client} {finding}", jiff::Timestamp::now()));
     }
 }
 

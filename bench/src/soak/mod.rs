@@ -1,8 +1,8 @@
 //! The soak: pods-api on a real node, with changing pods, many clients and random faults.
 //!
 //! It runs in rounds. In each, pods change while up to three faults last. Then the faults end and the changes
-//! pause. At this *quiet moment*, every client must have the pods of the API server, and a tracer their
-//! containers.
+//! pause. At this *quiet moment*, every client must have the pods of the API server, a tracer their
+//! containers, and a watch of metadata their namespace and the Node.
 //!
 //! The main thread causes the faults. It enters the node's network, and so do the threads of the clients.
 //!
@@ -11,6 +11,7 @@
 //! - No quiet moment comes within four minutes.
 //! - A client sees a revision or a status go back, loses a pod that is never deleted, or gets a pod again
 //!   after its end.
+//! - A watch of metadata loses an object, or gets an event without a change.
 //! - During a fault of the API server, a moved agent does not get `/livez` and its pods within 45 s. In an
 //!   overload, and from the standby, it only needs to get what the API server would give it.
 //! - In an overload, a read-only agent does not get its pods from the cache of a running server.
@@ -267,11 +268,16 @@ impl Soak<'_> {
 
     /// Why this is no quiet moment.
     fn problem(&self, must_be_at_rest: bool) -> Option<String> {
-        match self.runtime.block_on(self.churn.list()) {
-            Ok(expected) => self.clients.difference(&expected).or_else(|| {
-                let busy = expected.values().find(|pod| must_be_at_rest && !pod.is_at_rest())?;
-                Some(format!("the pod {} starts or stops", busy.name))
-            }),
+        let expected = async { anyhow::Ok((self.churn.list().await?, self.churn.metadata().await?)) };
+        match self.runtime.block_on(expected) {
+            Ok((pods, metadata)) => {
+                let difference =
+                    self.clients.difference(&pods).or_else(|| self.clients.metadata_difference(&metadata));
+                difference.or_else(|| {
+                    let busy = pods.values().find(|pod| must_be_at_rest && !pod.is_at_rest())?;
+                    Some(format!("the pod {} starts or stops", busy.name))
+                })
+            }
             Err(error) => Some(format!("the API server does not answer: {error:#}")),
         }
     }

@@ -1,0 +1,14 @@
+//! A client of the stream of namespaces and the Node.
+
+use std::path::Path;
+
+use pods_api_proto::podsapi::v1::metadata_client::MetadataClient;
+use pods_api_proto::podsapi::v1::{MetadataEvent, WatchMetadataRequest};
+use tonic::Streaming;
+use tonic::transport::Endpoint;
+
+/// Opens a watch of both kinds, on a connection of its own.
+pub(crate) async fn watch_metadata(socket: &Path) -> anyhow::Result<Streaming<MetadataEvent>> {
+    let channel = Endpoint::new(format!("unix://{}", socket.display()))?.connect().await?;
+    Ok(MetadataClient::new(channel).watch(WatchMetadataRequest::default()).await?.into_inner())
+}
