@@ -85,7 +85,7 @@ pub(super) fn compare_scrapes(ratios: &mut Figures, server: &RunningServer) -> a
     Ok(())
 }
 
-/// Compares the memory for a default node with that of an earlier release. Includes the eBPF maps.
+/// Compares the memory for a default node with that of the last release. Includes the eBPF maps.
 pub(super) fn compare_memory(
     ratios: &mut Figures,
     release: &Path,

@@ -49,7 +49,7 @@ fn lists_and_rings_need_neither_the_pipes_nor_the_locked_memory_of_root() {
     let status = procfs::process::Process::new(server.pid().cast_signed()).unwrap().status().unwrap();
     assert_eq!((status.ruid, status.euid, status.suid), (0, 0, 0));
 
-    // The manifests of earlier releases lack the capability.
+    // An operator can leave the capability out.
     let server = start("");
     for text in ["transport ok", "lists are copied", "grant CAP_SETUID, or raise the sysctl"] {
         server.wait_for_report(text);
