@@ -12,8 +12,8 @@ use self::page_splitter::PageSplitter;
 use super::request::{ACCEPT_PODS, RESPONSE_TIMEOUT, ResponseBody};
 use super::response::{ListPage, read_event, read_page};
 use super::{
-    ACCEPT_JSON, ApiServerError, EventSplitter, MalformedResponse, MediaType, Requests, ResourceVersion,
-    WatchEvent, encode,
+    ApiServerError, EventSplitter, MalformedResponse, MediaType, Requests, ResourceVersion, WatchEvent,
+    encode,
 };
 use crate::util::memory::{ListBudget, ListLimit};
 
@@ -212,22 +212,19 @@ impl<T: Object> Collection<T> {
 
     async fn get(&self, api: &Requests, verb: &str, query: &str) -> Result<ResponseBody, ApiServerError> {
         // The API server allows a kubelet's credentials only these selectors.
-        let (field, accept) = if self.resource == "pods" {
-            ("spec.nodeName", ACCEPT_PODS)
-        } else {
-            ("metadata.name", ACCEPT_JSON)
-        };
+        let is_of_pods = self.resource == "pods";
+        let field = if is_of_pods { "spec.nodeName" } else { "metadata.name" };
         let selector = match &self.selected {
             Some(value) => format!("fieldSelector={field}%3D{}&", encode(value)),
             None => String::new(),
         };
         let target = format!("/api/v1/{}?{selector}{query}", self.resource);
         let action = format!("{verb} {}", self.resource);
-        // Each node lists all namespaces of the cluster, but only its own pods.
-        if self.selected.is_none() && verb == "list" {
-            return api.get_compressed(&target, &action).await;
+        if is_of_pods {
+            return api.get(&target, ACCEPT_PODS, &action).await;
         }
-        api.get(&target, accept, &action).await
+        // Each node lists all namespaces of the cluster, but only its own pods.
+        api.get_objects(&target, verb == "list", &action).await
     }
 }
 

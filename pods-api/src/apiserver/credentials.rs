@@ -22,6 +22,7 @@ mod thread;
 mod tls;
 
 pub(super) use client::RejectedCredentials;
+pub(super) use connections::KeepsConnection;
 pub(crate) use discovery::Discovery;
 pub(crate) use node_name::{NodeNameError, ask_node_name, host_name, node_name};
 pub(crate) use plugin::running_plugin;

@@ -19,7 +19,7 @@ use kube_client::client::Body;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio_util::io::{ReaderStream, StreamReader};
 
-use super::credentials::{CredentialsUnavailable, RejectedCredentials};
+use super::credentials::{CredentialsUnavailable, KeepsConnection, RejectedCredentials};
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
 use super::{ApiServerError, ConnectError, Health, retry_after};
 
@@ -100,14 +100,19 @@ impl Requests {
         self.open(Request::get(target).header(ACCEPT, accept), action).await
     }
 
-    /// Like [`Requests::get`], for JSON that can be large. The API server compresses it from 128 KiB on.
-    pub(super) async fn get_compressed(
+    /// Like [`Requests::get`], for a list or a watch of the Node or of namespaces in JSON. With
+    /// `asks_for_gzip`, the API server compresses a response from 128 KiB on.
+    pub(super) async fn get_objects(
         &self,
         target: &str,
+        asks_for_gzip: bool,
         action: &str,
     ) -> Result<ResponseBody, ApiServerError> {
-        self.open(Request::get(target).header(ACCEPT, ACCEPT_JSON).header(ACCEPT_ENCODING, "gzip"), action)
-            .await
+        let mut request = Request::get(target).header(ACCEPT, ACCEPT_JSON).extension(KeepsConnection);
+        if asks_for_gzip {
+            request = request.header(ACCEPT_ENCODING, "gzip");
+        }
+        self.open(request, action).await
     }
 
     async fn open(&self, request: Builder, action: &str) -> Result<ResponseBody, ApiServerError> {

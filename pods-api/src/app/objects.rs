@@ -50,7 +50,7 @@ impl ObjectTasks {
     }
 
     /// Starts the tasks. Call this before the first client is accepted, but only when the state directory
-    /// belongs to this server, so that they read what the server before it has saved last.
+    /// belongs to this server, so that they find what the server before it has saved last.
     pub(super) fn start(&mut self, pipeline: &Pipeline) {
         let Some(api_server) = self.api_server.clone() else { return };
         let objects = self.objects.clone();

@@ -25,6 +25,9 @@ pub(crate) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
 #[derive(Debug, Default)]
 pub(crate) struct CachedObjects {
     pub(crate) state: ObjectsState,
+    /// Whether the source of pods has found that the API server has lost etcd. The watch then stays open, but
+    /// gets no changes.
+    pub(crate) is_stalled: bool,
     /// The node for which the objects were requested.
     pub(super) node: String,
     pub(crate) objects: ObjectsByName,
@@ -107,16 +110,13 @@ pub(super) struct SavedObjects {
 }
 
 impl CachedObjects {
-    /// Takes the objects that an earlier process has saved. A client can have asked for them already.
+    /// Takes the objects that an earlier process has saved. Call this after [`CachedObjects::start`].
     pub(super) fn restore(&mut self, SavedObjects { node, version, objects }: SavedObjects) {
-        let is_of_other_node = self.state != ObjectsState::Unused && self.node != node;
-        if is_of_other_node {
-            return;
+        if self.node == node {
+            self.objects = by_name(objects);
+            self.version = Revision(version);
+            self.oldest = self.version;
         }
-        self.node = node;
-        self.objects = by_name(objects);
-        self.version = Revision(version);
-        self.oldest = self.version;
     }
 
     pub(super) fn to_saved(&self) -> SavedObjects {
@@ -129,9 +129,7 @@ impl CachedObjects {
         if self.state != ObjectsState::Unused {
             return false;
         }
-        if self.node != node.as_str() {
-            *self = Self { node: node.to_string(), ..Self::default() };
-        }
+        self.node = node.to_string();
         self.state = ObjectsState::Starting(Instant::now());
         true
     }
@@ -256,6 +254,7 @@ mod tests {
             json!({"name": "a", "version": 3, "labels": {"team": "red"}, "metadata": "{}", "rest": "}"});
         let saved = json!({"node": "n1", "version": 10, "objects": [object]}).to_string();
         let mut cached = CachedObjects::default();
+        cached.start(&"n1".into());
         cached.restore(serde_json::from_str(&saved).unwrap());
         assert!(
             cached.objects.values().all(|object| object.has_labels(&Selector::parse("team=red").unwrap()))

@@ -1,9 +1,9 @@
 //! Keeps the cached objects of one kind current.
 
+use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::join;
 use tokio::sync::watch;
 
 use super::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, by_name};
@@ -13,7 +13,7 @@ use crate::apiserver::{
     ApiServerError, Collection, Event, Health, HealthMonitor, MalformedResponse, Object, Reflector,
     ResourceVersion, RestartReason,
 };
-use crate::pod::{ArcCell, ClusterFacts, NodeUid, Revision, Snapshot};
+use crate::pod::{ArcCell, ClusterFacts, NodeUid, PodFeed, Revision, Snapshot};
 use crate::util::memory::ListLimit;
 
 impl ObjectCache {
@@ -25,7 +25,24 @@ impl ObjectCache {
         pods: &ArcCell<Snapshot>,
     ) {
         let collection = self.collection_once_used().await;
-        join(api_server.run(), self.reflect(collection, api_server, facts, pods)).await;
+        self.restore().await;
+        tokio::join!(
+            api_server.run(),
+            self.note_stalls(facts.clone()),
+            self.reflect(collection, api_server, facts, pods)
+        );
+    }
+
+    /// Keeps [`CachedObjects::is_stalled`] current. The watch of pods has the same connection.
+    pub(crate) async fn note_stalls(&self, mut facts: watch::Receiver<ClusterFacts>) {
+        loop {
+            let is_stalled = facts.borrow_and_update().feed == PodFeed::Stalled;
+            self.cached
+                .send_if_modified(|cached| mem::replace(&mut cached.is_stalled, is_stalled) != is_stalled);
+            if facts.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Lists and watches, and records why that fails. Never returns.

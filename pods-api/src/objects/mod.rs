@@ -10,10 +10,12 @@ mod object;
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use tokio::sync::watch::{Receiver, Ref, Sender};
-use tokio::time::timeout_at;
+use tokio::time::{timeout, timeout_at};
 
 pub(crate) use self::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, VersionExpired};
 pub(crate) use self::follow::decode;
@@ -21,7 +23,11 @@ pub(crate) use self::object::{ClusterObject, ObjectKind};
 use crate::apiserver::HealthMonitor;
 use crate::pod::{ArcCell, ClusterFacts, NodeName, Revision, Snapshot};
 use crate::state::saved_file::SavedFile;
+use crate::util::blocking::Blocking;
 use crate::util::supervisor::supervised;
+
+/// How long the saved objects may take to load. It is half of the time that a client waits.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The caches of both kinds.
 pub(crate) struct ClusterObjects {
@@ -35,7 +41,7 @@ pub(crate) struct ObjectCache {
     /// [`ObjectCache::follow`] writes it. Requests, watches and reports read it.
     cached: Sender<CachedObjects>,
     /// `None` without a state directory.
-    file: Option<SavedFile>,
+    file: Option<Arc<SavedFile>>,
 }
 
 impl ClusterObjects {
@@ -54,15 +60,13 @@ impl ClusterObjects {
         }
     }
 
-    /// Restores the saved objects, and follows the API server from the first request on. Never returns.
+    /// From the first request for a kind on, restores its saved objects and follows the API server. Never returns.
     pub(crate) async fn follow(
         &self,
         api_server: &HealthMonitor,
         facts: Receiver<ClusterFacts>,
         pods: &ArcCell<Snapshot>,
     ) {
-        self.node.restore();
-        self.namespaces.restore();
         tokio::join!(
             supervised("Node", self.node.follow(api_server, facts.clone(), pods)),
             supervised("namespaces", self.namespaces.follow(api_server, facts, pods)),
@@ -84,7 +88,7 @@ impl fmt::Debug for ClusterObjects {
 
 impl ObjectCache {
     pub(crate) fn new(kind: ObjectKind, state_directory: Option<&Path>) -> Self {
-        let file = state_directory.map(|directory| SavedFile::new(directory, kind.resource()));
+        let file = state_directory.map(|directory| Arc::new(SavedFile::new(directory, kind.resource())));
         Self { kind, cached: Sender::default(), file }
     }
 
@@ -127,9 +131,10 @@ impl ObjectCache {
         self.cached.borrow().objects.contains_key(name)
     }
 
-    fn restore(&self) {
-        if let Some(file) = &self.file {
-            let saved = file.load();
+    /// Reads the saved objects. A disk that hangs delays the first list by [`RESTORE_TIMEOUT`].
+    async fn restore(&self) {
+        let Some(file) = self.file.clone() else { return };
+        if let Ok(saved) = timeout(RESTORE_TIMEOUT, Blocking::Other.run(move || file.load())).await {
             self.cached.send_modify(|cached| cached.restore(saved));
         }
     }

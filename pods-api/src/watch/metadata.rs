@@ -27,9 +27,9 @@ use crate::objects::{ClusterObjects, ObjectCache, ObjectKind};
 use crate::pod::{ChangeKind, NodeName, PodChange, PodUid, Snapshot};
 use crate::util::lock;
 
-/// For how long a kind still counts as wanted after its last watch has ended. An agent that gives up, and is
-/// restarted, returns within this time.
-const WANTED_FOR: Duration = Duration::from_mins(10);
+/// For how long a kind still counts as wanted after its last watch has ended. That is enough to run `doctor`,
+/// and too short for a single call to raise an alert.
+const WANTED_FOR: Duration = Duration::from_mins(3);
 
 /// What the watches of metadata share.
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! The stream of namespaces and the Node, with an API server that the tests control. `cluster::metadata` has
 //! the real one.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use pods_api::wire::{encode_pod, parse_json};
@@ -159,6 +160,30 @@ fn saved_objects_are_served_after_a_restart_in_an_outage() {
     cluster.label_shop("blue");
     cluster.api_server.set_unreachable(false);
     until_team(&mut client, "blue");
+}
+
+#[test]
+fn list_of_namespaces_that_fails_does_not_end_the_other_watches() {
+    let cluster = Cluster::new();
+    let server = cluster.start(&[]);
+    cluster.api_server.cluster().refuse("/namespaces?", 504, "Timeout");
+    MetadataFollower::new(&server.socket(), &[]).until_state(State::Current);
+    let cluster = cluster.api_server.cluster();
+    let watches = cluster.requests.iter().filter(|request| request.target.contains("watch=1"));
+    assert_eq!(watches.map(|watch| watch.connection).collect::<BTreeSet<_>>().len(), 1);
+}
+
+#[test]
+fn saved_objects_are_read_only_when_a_client_asks() {
+    let cluster = Cluster::new();
+    let file = cluster.files.path().join("state/namespaces");
+    fs::create_dir(file.parent().unwrap()).unwrap();
+    fs::write(&file, "damaged").unwrap();
+    let server = cluster.start(&[]);
+    MetadataFollower::new(&server.socket(), &[Node]).until_state(State::Current);
+    assert!(!file.with_extension("unusable").exists());
+    MetadataFollower::new(&server.socket(), &[Namespace]).until_state(State::Current);
+    assert!(file.with_extension("unusable").exists());
 }
 
 #[test]

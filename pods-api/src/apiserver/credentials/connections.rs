@@ -30,6 +30,11 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// A response is slow if it has not begun within this time.
 const SLOW_RESPONSE: Duration = Duration::from_secs(10);
 
+/// An extension of a request whose failure says nothing about the connection. For example, the list of all
+/// namespaces can be slow at a healthy API server, and must not end the watch of pods.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::apiserver) struct KeepsConnection;
+
 /// The connection. It opens when a request needs it.
 pub(super) struct ServerConnection<C> {
     connector: C,
@@ -57,6 +62,11 @@ impl<C: Connect + Clone + Send + Sync + 'static> ServerConnection<C> {
     /// Sends a request. After a server error or a slow response, the next request tries a new connection,
     /// which replaces the current one if its response is neither.
     pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, Error> {
+        if request.extensions().get::<KeepsConnection>().is_some() {
+            let pool = lock(&self.current).clone();
+            return pool.send(request).await;
+        }
+
         let tries_new_connection = self.is_suspect.swap(false, Ordering::Relaxed);
         let pool = if tries_new_connection {
             ClosablePool::new(self.connector.clone())

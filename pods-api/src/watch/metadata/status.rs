@@ -6,6 +6,7 @@ use pods_api_proto::podsapi::v1::kind_status::State;
 use crate::objects::{CachedObjects, FollowProblem, ObjectsState};
 
 const NO_ANSWER: &str = "the API server has not answered the first list yet";
+const STALLED: &str = "the API server cannot read its database, etcd, so it sends no changes";
 
 /// The error of an attempt can name addresses and files of the node, which a restricted caller does not see.
 const HIDDEN_CAUSE: &str =
@@ -16,6 +17,7 @@ const HIDDEN_CAUSE: &str =
 pub(super) fn of(cached: &CachedObjects, has_details: bool) -> KindStatus {
     let not_current = if cached.exist() { State::Outdated } else { State::NeverListed };
     let (problem, is_lasting) = match &cached.state {
+        ObjectsState::Current if cached.is_stalled => return status(State::Outdated, STALLED),
         ObjectsState::Current => return status(State::Current, ""),
         ObjectsState::Unused | ObjectsState::Starting(_) => return status(not_current, NO_ANSWER),
         ObjectsState::Behind(problem) => (problem, false),

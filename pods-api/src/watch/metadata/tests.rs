@@ -12,7 +12,9 @@ use super::*;
 use crate::apiserver::{Event, ResourceVersion};
 use crate::objects::{ClusterObject, FollowProblem, ObjectsByName, decode};
 use crate::pod::testing::PodSketch;
-use crate::pod::{ArcCell, ByteMeter, Now, Selector, SourceId, StoreConfig, StoreWriter, Update};
+use crate::pod::{
+    ArcCell, ByteMeter, ClusterFacts, Now, PodFeed, Selector, SourceId, StoreConfig, StoreWriter, Update,
+};
 use crate::watch::{EndReason, Hub, Publisher, QueuedWatch as _, WatchOptions};
 use ObjectKind::{Namespace, Node};
 
@@ -262,6 +264,17 @@ fn objects_stay_in_an_outage_and_go_with_the_permission() {
     assert_eq!(events(&mut watch), ["-shop1", "Namespace Forbidden"]);
     server.list(Namespace, &[object("shop", "1", "blue")]);
     assert_eq!(events(&mut watch), ["shop1 blue", "Namespace Current"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_can_be_outdated_while_the_api_server_has_lost_etcd() {
+    let server = Server::with_namespaces();
+    let mut watch = server.synced_watch(&WatchOptions::default());
+    for (feed, expected) in [(PodFeed::Stalled, "Outdated"), (PodFeed::Current, "Current")] {
+        let (_, facts) = tokio::sync::watch::channel(ClusterFacts { feed, ..ClusterFacts::default() });
+        server.objects.get(Namespace).note_stalls(facts).await;
+        assert_eq!(events(&mut watch), [format!("Namespace {expected} kube-system1")]);
+    }
 }
 
 #[test]

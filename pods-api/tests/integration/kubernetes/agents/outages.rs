@@ -63,12 +63,15 @@ fn damaged_files_are_replaced() {
         fs::write(node.tls.state_directory().join(name), "{\"pods\":").unwrap();
     }
     node.tls.server.restart();
-    eventually("the warnings", TIMEOUT, || {
-        (node.tls.server.log().matches("cannot use a saved file").count() == 4).then_some(())
-    });
-    node.restart();
-    assert_eq!(node.names("/api/v1/namespaces"), ["shop"]);
-    assert_eq!(node.tls.server.log().matches("cannot use a saved file").count(), 4, "each is reported once");
+    let warnings = |node: &Node| node.tls.server.log().matches("cannot use a saved file").count();
+    // The Node and the namespaces are read only when a client asks for them.
+    eventually("the warnings", TIMEOUT, || (warnings(&node) == 2).then_some(()));
+    for _ in 0..2 {
+        node.restart();
+        assert_eq!(node.names("/api/v1/namespaces"), ["shop"]);
+        assert_eq!(node.get("/api/v1/nodes/node-1").code, 200);
+        assert_eq!(warnings(&node), 4, "each is reported once");
+    }
 }
 
 #[test]
