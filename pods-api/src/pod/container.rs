@@ -20,6 +20,8 @@ pub struct ContainerRef {
     pub id: ContainerId,
     /// The container's name. `None` for a pod sandbox.
     pub name: Option<Arc<str>>,
+    /// The image that the pod's spec named when the container was created, if the runtime reports it.
+    pub image: Option<Arc<str>>,
 }
 
 /// Returns all containers and sandboxes whose IDs lead to this pod, each once.
@@ -37,8 +39,11 @@ pub(super) fn containers_of(
     reported.retain(|(_, id)| live.iter().all(|known| known.id.as_str() != *id));
     reported.sort_unstable_by_key(|(_, id)| *id);
     reported.dedup_by_key(|(_, id)| *id);
-    let only_in_status =
-        reported.into_iter().map(|(name, id)| ContainerRef { id: id.into(), name: Some(name.into()) });
+    let only_in_status = reported.into_iter().map(|(name, id)| ContainerRef {
+        id: id.into(),
+        name: Some(name.into()),
+        image: None,
+    });
     let mut containers: Vec<_> = only_in_status.chain(live.iter().cloned()).collect();
 
     let is_removed = |known: &&ContainerRef| containers.iter().all(|container| container.id != known.id);
@@ -54,7 +59,7 @@ mod tests {
 
     #[test]
     fn containers_are_known_from_the_status_and_from_the_runtime() {
-        let sandbox = ContainerRef { id: "s".into(), name: None };
+        let sandbox = ContainerRef { id: "s".into(), name: None, image: None };
         let pod =
             PodSketch::new("u").container_id("containerd://b").container_id("a").container_id("").encode();
         let view = PodView::parse(&pod).unwrap();
@@ -65,7 +70,7 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         assert_eq!(of(&[]), [("a".to_owned(), false), ("b".to_owned(), false)]);
-        let twice = [ContainerRef { id: "b".into(), name: Some("main".into()) }, sandbox];
+        let twice = [ContainerRef { id: "b".into(), name: Some("main".into()), image: None }, sandbox];
         assert_eq!(of(&twice), [("a".to_owned(), false), ("b".to_owned(), false), ("s".to_owned(), true)]);
     }
 

@@ -61,10 +61,17 @@ impl RuntimeState {
     /// The pod's containers and sandboxes in the runtime.
     pub(crate) fn containers(&self) -> Vec<ContainerRef> {
         let Some(pod) = &self.pod else { return Vec::new() };
-        let sandboxes =
-            pod.sandboxes().iter().map(|it| ContainerRef { id: it.id.as_str().into(), name: None });
+        let sandboxes = pod.sandboxes().iter().map(|it| ContainerRef {
+            id: it.id.as_str().into(),
+            name: None,
+            image: None,
+        });
         let containers = pod.containers().iter();
-        let containers = containers.map(|it| ContainerRef { id: it.id.clone(), name: Some(it.name.clone()) });
+        let containers = containers.map(|it| ContainerRef {
+            id: it.id.clone(),
+            name: Some(it.name.clone()),
+            image: it.spec_image.clone(),
+        });
         sandboxes.chain(containers).collect()
     }
 

@@ -217,7 +217,7 @@ pub(super) fn new_record(
 /// A snapshot of one pod, whose sandbox is in the runtime.
 #[cfg(test)]
 pub(crate) fn snapshot_with_sandbox(pod: &PodSketch, id: &str) -> Snapshot {
-    let sandbox = ContainerRef { id: id.into(), name: None };
+    let sandbox = ContainerRef { id: id.into(), name: None, image: None };
     let record = new_record(&pod.source_pod(), &[sandbox], Revision(1), &ByteMeter::default());
     let mut table = PodTable::default();
     table.insert(&Arc::new(record));

@@ -106,9 +106,11 @@ impl<'a> PodReader<'a> {
         waker: &Waker,
     ) -> Result<ContainerWatcher, Refusal> {
         self.grant.require_container_ids().map_err(|hidden| self.forbid("watching containers", &hidden))?;
+        let images = ["spec.containers.image", "spec.initContainers.image", "spec.ephemeralContainers.image"];
         let fields = ContainerFields {
             has_name: self.grant.require_of_containers("name").is_ok(),
             has_cgroup_path: self.grant.require_visible(["status.qosClass"]).is_ok(),
+            has_image: self.grant.require_visible(images).is_ok(),
         };
         let watcher =
             self.service.hub.subscribe_to_containers(self.watch_options(selection, coalesce), fields, waker);

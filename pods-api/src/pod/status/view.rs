@@ -122,6 +122,8 @@ pub(crate) struct Container {
     pub image: Box<str>,
     /// The image's digest reference.
     pub image_ref: Box<str>,
+    /// The image that the pod's spec named when the container was created. containerd 1.6 does not report it.
+    pub spec_image: Option<Arc<str>>,
     pub resources: Option<LinuxContainerResources>,
     pub user: Option<LinuxContainerUser>,
     pub mounts: Vec<ContainerMount>,

@@ -21,6 +21,7 @@ use crate::watch::{EndReason, SubscribeError, WakerId, WatchKind, WatchOptions};
 pub(crate) struct ContainerFields {
     pub(crate) has_name: bool,
     pub(crate) has_cgroup_path: bool,
+    pub(crate) has_image: bool,
 }
 
 /// An open watch of containers. Dropping it closes the watch.
@@ -143,6 +144,9 @@ impl QueuedWatch for ContainerWatcher {
         }
         if !self.fields.has_cgroup_path {
             edit(&mut event, |container| container.cgroup_path.clear());
+        }
+        if !self.fields.has_image {
+            edit(&mut event, |container| container.image.clear());
         }
 
         self.queue.count_sent(&*event, event.r#type() == Type::Synced);

@@ -103,6 +103,7 @@ impl RuntimeView {
             message: "".into(),
             image: format!("docker.io/library/{name}:1").into(),
             image_ref: format!("sha256:{name}").into(),
+            spec_image: None,
             resources: None,
             user: None,
             mounts: Vec::new(),

@@ -109,6 +109,7 @@ pub(super) fn container(status: cri::ContainerStatus, sandbox: SandboxId, messag
         message: message.into(),
         image: status.image.map(|image| image.image).unwrap_or_default().into(),
         image_ref: status.image_ref.into(),
+        spec_image: None,
         resources: status.resources.and_then(|resources| resources.linux),
         user: status.user.and_then(|user| user.linux),
         mounts: mounts.collect(),

@@ -1,13 +1,13 @@
 //! The fields of CRI's lists that this server reads.
 //!
-//! The generated types would also allocate the annotations, names and images of all containers for each list.
+//! The generated types would also allocate the annotations and names of all containers for each list.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 
-use super::ListedPod;
 use super::convert::pod_uid;
+use super::{ContainerEntry, ListedPod};
 use crate::pod::PodUid;
 
 /// A `ListPodSandboxResponse`.
@@ -40,10 +40,19 @@ struct ListedContainer {
     id: String,
     #[prost(string, tag = "2")]
     pod_sandbox_id: String,
+    #[prost(message, optional, tag = "4")]
+    image: Option<ListedImage>,
     #[prost(int32, tag = "6")]
     state: i32,
     #[prost(btree_map = "string, string", tag = "8")]
     labels: BTreeMap<String, String>,
+}
+
+/// An `ImageSpec`.
+#[derive(Message)]
+struct ListedImage {
+    #[prost(string, tag = "18")]
+    user_specified_image: String,
 }
 
 /// Groups sandboxes and containers by pod. Skips those without a pod UID: another client of the runtime
@@ -59,7 +68,12 @@ pub(super) fn by_pod(sandboxes: &SandboxList, containers: &ContainerList) -> BTr
     }
     for container in &containers.items {
         let Some(uid) = pod_uid(&container.labels) else { continue };
-        let entry = (container.pod_sandbox_id.as_str().into(), container.state);
+        let image = container.image.as_ref().map(|image| image.user_specified_image.as_str());
+        let entry = ContainerEntry {
+            sandbox: container.pod_sandbox_id.as_str().into(),
+            state: container.state,
+            spec_image: image.filter(|image| !image.is_empty()).map(Into::into),
+        };
         pods.entry(uid).or_default().containers.insert(container.id.as_str().into(), entry);
     }
     pods

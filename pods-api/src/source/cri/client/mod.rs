@@ -15,6 +15,7 @@ mod message;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pods_api_proto::runtime::v1 as cri;
@@ -47,9 +48,28 @@ pub struct RuntimeVersion {
 pub(super) struct ListedPod {
     /// The state of each sandbox.
     pub(super) sandboxes: BTreeMap<SandboxId, i32>,
-    /// The sandbox and the state of each container. Only the list names the sandbox, the container's status
-    /// does not.
-    pub(super) containers: BTreeMap<ContainerId, (SandboxId, i32)>,
+    pub(super) containers: BTreeMap<ContainerId, ContainerEntry>,
+}
+
+/// What a list says about a container. Its status has neither the sandbox nor, in containerd, the image of
+/// the spec.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ContainerEntry {
+    pub(super) sandbox: SandboxId,
+    pub(super) state: i32,
+    /// See [`Container::spec_image`].
+    pub(super) spec_image: Option<Arc<str>>,
+}
+
+#[cfg(test)]
+impl From<&Container> for ContainerEntry {
+    fn from(container: &Container) -> Self {
+        Self {
+            sandbox: container.sandbox.clone(),
+            state: container.state as i32,
+            spec_image: container.spec_image.clone(),
+        }
+    }
 }
 
 impl ListedPod {
@@ -274,13 +294,14 @@ impl CriClient {
 
     async fn read_containers(&self, listed: &ListedPod) -> Result<Vec<Container>, CriError> {
         let mut containers = Vec::new();
-        for (id, (sandbox, _)) in &listed.containers {
+        for (id, entry) in &listed.containers {
             let request = cri::ContainerStatusRequest { container_id: id.to_string(), verbose: false };
             let response: Result<cri::ContainerStatusResponse, _> =
                 call(&self.channel, self.timeout, "ContainerStatus", request).await;
             let Some(status) = if_found(response)?.and_then(|response| response.status) else { continue };
             let message = message::termination_message(&status, self.timeout).await;
-            containers.push(convert::container(status, sandbox.clone(), message));
+            let container = convert::container(status, entry.sandbox.clone(), message);
+            containers.push(Container { spec_image: entry.spec_image.clone(), ..container });
         }
         Ok(containers)
     }

@@ -155,7 +155,7 @@ impl ModelRuntime {
     }
 
     pub(super) fn list(&self) -> ListedPod {
-        let entry = |it: &Container| (it.id.clone(), (it.sandbox.clone(), it.state as i32));
+        let entry = |it: &Container| (it.id.clone(), it.into());
         ListedPod {
             sandboxes: self.sandboxes.iter().map(|it| (it.id.clone(), i32::from(!it.is_ready))).collect(),
             containers: self.containers.iter().map(entry).collect(),

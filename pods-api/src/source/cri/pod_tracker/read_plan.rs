@@ -77,7 +77,7 @@ impl ReadPlan {
     pub(super) fn add(&mut self, found: ListedPod, last_list: Option<Instant>, now: Instant) {
         self.ids.sandboxes.extend(found.sandboxes);
         let has_unknown_sandbox =
-            found.containers.values().any(|(sandbox, _)| !self.ids.sandboxes.contains_key(sandbox));
+            found.containers.values().any(|entry| !self.ids.sandboxes.contains_key(&entry.sandbox));
         if has_unknown_sandbox {
             self.needs_list = true;
         }

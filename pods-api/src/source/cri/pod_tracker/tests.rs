@@ -87,7 +87,7 @@ fn listed(view: &RuntimeView) -> ListedPod {
         containers: pod
             .containers()
             .iter()
-            .map(|container| (container.id.clone(), (container.sandbox.clone(), container.state as i32)))
+            .map(|container| (container.id.clone(), container.into()))
             .collect(),
     }
 }

@@ -376,7 +376,7 @@ impl TrackedContainer {
     }
 }
 
-/// Sets the IDs of a container and its pod. Also sets its name, if the pod has the container.
+/// Sets the IDs of a container and its pod. Also sets its name and its image, if the pod has the container.
 fn set_names(container: &mut Container, id: &ContainerId, uid: &PodUid, pod: Option<&Record>) {
     container.id = id.to_string();
     container.pod_uid = uid.to_string();
@@ -385,6 +385,10 @@ fn set_names(container: &mut Container, id: &ContainerId, uid: &PodUid, pod: Opt
     if let Some(known) = of_pod.iter().find(|known| known.id == *id) {
         container.name = known.name.as_deref().unwrap_or_default().to_owned();
         container.sandbox = known.name.is_none();
+        // The status can name a container that the runtime has already removed.
+        if let Some(image) = &known.image {
+            container.image = image.to_string();
+        }
     }
 }
 

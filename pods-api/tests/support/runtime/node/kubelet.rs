@@ -172,7 +172,11 @@ impl Kubelet {
                 name: options.name.to_owned(),
                 attempt: options.attempt,
             }),
-            image: Some(cri::ImageSpec { image: IMAGE.to_owned(), ..Default::default() }),
+            image: Some(cri::ImageSpec {
+                image: IMAGE.to_owned(),
+                user_specified_image: IMAGE.to_owned(),
+                ..Default::default()
+            }),
             command: options.command.iter().map(|part| (*part).to_owned()).collect(),
             mounts,
             labels,
