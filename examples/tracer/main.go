@@ -31,8 +31,8 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	// Workload needs these fields. The cache adds the names.
-	containers := podsapi.StartContainerCache(ctx, podsapi.Options{Fields: []string{"metadata.labels", "metadata.ownerReferences"}})
+	// The cache adds the fields that the library needs, such as those of Workload.
+	containers := podsapi.StartContainerCache(ctx, podsapi.Options{Fields: []string{"metadata.name"}})
 	start, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	if err := containers.WaitForSync(start); err != nil {

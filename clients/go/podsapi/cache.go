@@ -1,6 +1,7 @@
 package podsapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,9 +19,10 @@ import (
 // While the server is unreachable, the cache keeps its pods, and connects again with a backoff. Then it gets the changes that it
 // has missed, or replaces all pods in one step.
 //
-// The methods that find one pod allocate nothing. They also find deleted pods for a minute, at most the last 4,096.
+// The methods that find one object allocate nothing. They also find deleted pods, by default for a minute: see
+// [Options.KeepDeleted].
 type Cache struct {
-	// Guards the other fields. The watch writes them, and handlers take changes from their queues.
+	// Guards the other fields. The watches write them, and handlers take changes from their queues.
 	mutex  sync.RWMutex
 	store  store
 	health health
@@ -42,29 +44,38 @@ func StartCache(ctx context.Context, options Options) *Cache {
 
 // StartFilteredCache is like [StartCache], but the cache has only the selected pods.
 func StartFilteredCache(ctx context.Context, options Options, selector Selector) *Cache {
-	return startCache(ctx, options, selector, conditionFields)
-}
-
-func startCache(ctx context.Context, options Options, selector Selector, optionalFields ...string) *Cache {
-	c, w := newCache(), newWatch(options, selector, indexedFields()...)
-	for _, paths := range optionalFields {
-		w.mask = withOptional(w.mask, paths)
-	}
-	w.readsRule = true
+	c, w := newCache(options), newWatch(options, selector)
+	w.mask, w.readsRule = options.cacheMask(), true
 	go c.follow(ctx, w)
+	if options.Namespaces || options.Node {
+		go c.followObjects(ctx, w.sockets, options, selector, w.logger)
+	}
 	return c
 }
 
-func newCache() *Cache {
+func newCache(options Options) *Cache {
 	return &Cache{
-		store:  store{queues: map[*queue]struct{}{}},
+		store: store{
+			keepDeleted: cmp.Or(options.KeepDeleted, retention),
+			maxDeleted:  max(cmp.Or(options.MaxDeleted, defaultMaxDeleted), 0),
+			objects:     newObjectStore(options),
+			queues:      map[*queue]struct{}{},
+		},
 		health: health{problem: errors.New("the server has not sent all pods yet"), replaced: make(chan struct{})},
 	}
 }
 
 // WaitForSync waits until the cache is not stale. It fails at once after a refusal, or if the cache has ended. If ctx
 // ends first, the error also says why the cache is stale.
-func (c *Cache) WaitForSync(ctx context.Context) error { return waitUntilHealthy(ctx, c.currentHealth) }
+//
+// If the options ask for namespaces or the Node, it also waits until the server has sent them, or has said why it does
+// not. That is no error here, because the pods work without them: see [Cache.MetadataStale].
+func (c *Cache) WaitForSync(ctx context.Context) error {
+	if err := waitUntilHealthy(ctx, c.currentHealth); err != nil {
+		return err
+	}
+	return waitUntilHealthy(ctx, c.firstAnswer)
+}
 
 func waitUntilHealthy(ctx context.Context, current func() health) error {
 	for {
@@ -107,17 +118,6 @@ func (c *Cache) ByUID(uid types.UID) (Match, bool) {
 	return c.store.uids[uid].match()
 }
 
-// podOf returns the pod of a container or nil, and the container's image if the spec now has another one.
-func (c *Cache) podOf(container *Container) (pod *corev1.Pod, replacedImage string) {
-	c.mutex.RLock()
-	defer c.mutex.RUnlock()
-	e := c.store.uids[container.PodUID]
-	if e == nil || e.expired() {
-		return nil, ""
-	}
-	return e.pod, e.replacedImage(container.ID)
-}
-
 // ByName finds a pod by its name. It prefers a pod that is not deleted, and then one that does not terminate.
 func (c *Cache) ByName(namespace, name string) (Match, bool) {
 	c.mutex.RLock()
@@ -141,6 +141,20 @@ func (c *Cache) ByIP(ip netip.Addr) (Match, bool) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()
 	return c.store.byIP(canonical(ip))
+}
+
+// ByLogPath finds the pod and the container that have written a log. The path is that of a file below /var/log/pods,
+// also a rotated one, or of a link in /var/log/containers. These directories can be mounted anywhere. It reads no file.
+//
+// The match has the ID of the run that has written the file, if the cache has seen that run in the pod's status.
+func (c *Cache) ByLogPath(path string) (Match, bool) {
+	log, ok := parseLogPath(path)
+	if !ok {
+		return Match{}, false
+	}
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.byLogPath(log)
 }
 
 // follow applies the events of a watch until ctx ends.
@@ -187,7 +201,9 @@ func (c *Cache) sync(entries []*entry, hidden hiddenFields, logger *slog.Logger)
 	changed := c.store.finishSync(hidden)
 	c.health.set(nil, false)
 	c.mutex.Unlock()
-	if changed {
+	if changed && hidden.paths != "" {
+		logger.Warn("the access rule hides fields that the cache of pods needs, so its results can be incomplete; "+
+			"add them to the fields of the rule", "fields", hidden.paths)
 		for index := range hidden.byIndex {
 			logger.Warn("an index of the cache of pods finds nothing", "error", hidden.check(index))
 		}

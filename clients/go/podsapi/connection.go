@@ -93,7 +93,7 @@ func (c *connection) explain(err error) error {
 		return err
 	}
 	if errors.Is(*dialed, os.ErrPermission) {
-		return status.Errorf(codes.PermissionDenied, "%v; run as root, or set --socket-group of the server", *dialed)
+		return status.Errorf(codes.PermissionDenied, "%v; run as root, or set access.socketMode of the chart, or --socket-mode of the server", *dialed)
 	}
 	return dialError{status.Newf(codes.Unavailable, "%v; check that pods-api runs, and that this directory is mounted", *dialed)}
 }

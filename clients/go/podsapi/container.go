@@ -26,6 +26,9 @@ type Container struct {
 	PID int
 	// The inode numbers of the namespaces of that process, or 0 for those of the node.
 	MountNamespace, NetworkNamespace, PIDNamespace uint64
+	// Image is what the pod's spec named when the container was created. It is empty if the runtime does not report
+	// that: see [ContainerMatch.Image].
+	Image string
 }
 
 // A ContainerMatch is what a key identifies. All readers of a cache share the pod and the container, so do not change them.
@@ -34,8 +37,24 @@ type ContainerMatch struct {
 	Pod *corev1.Pod
 	// Container is nil if the key identifies only the pod.
 	Container *Container
-	// The container's image, if the spec now has another one.
-	replacedImage string
+}
+
+// Image returns the container's image, as the pod's spec names it. It is empty for a sandbox, and until the container has its
+// name.
+//
+// After "kubectl set image", the old container keeps its image, because the runtime reports it. containerd 1.6 does not,
+// so there each container has the image that is in the spec now.
+func (m ContainerMatch) Image() string {
+	if m.Container == nil || m.Container.Name == "" {
+		return ""
+	}
+	if m.Container.Image != "" {
+		return m.Container.Image
+	}
+	if spec := ContainerSpec(m.Pod, m.Container.Name); spec != nil {
+		return spec.Image
+	}
+	return ""
 }
 
 // The values of podsapi.v1.ContainerEvent.Type.
@@ -59,7 +78,7 @@ func decodeContainerEvent(message []byte) (kind int, c *Container, err error) {
 	c = &Container{Removed: kind == containerRemoved}
 	err = fields{
 		1: &c.ID, 2: (*string)(&c.PodUID), 3: &c.Name, 4: &c.Sandbox, 5: &c.CgroupPath, 6: &cgroups, 7: &c.PID,
-		8: &c.MountNamespace, 9: &c.NetworkNamespace, 10: &c.PIDNamespace,
+		8: &c.MountNamespace, 9: &c.NetworkNamespace, 10: &c.PIDNamespace, 11: &c.Image,
 	}.decode(encoded)
 	for len(cgroups) > 0 {
 		id, length := protowire.ConsumeVarint(cgroups)

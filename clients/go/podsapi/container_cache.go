@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"k8s.io/apimachinery/pkg/types"
 )
@@ -39,7 +38,7 @@ type ContainerCache struct {
 // StartContainerCache starts a cache, which follows the server until ctx ends. The fields of the options are those of
 // the pods. It is empty at first: see [ContainerCache.WaitForSync].
 func StartContainerCache(ctx context.Context, options Options) *ContainerCache {
-	c := newContainerCache(startCache(ctx, options, Selector{}, conditionFields, imageFields, statusImageFields))
+	c := newContainerCache(StartCache(ctx, options))
 	client, err := NewClient(options)
 	if err != nil {
 		c.setHealth(err, true)
@@ -143,45 +142,25 @@ func (c *ContainerCache) match(own *slot, onlyPod bool) (ContainerMatch, bool) {
 	if own == nil {
 		return ContainerMatch{}, false
 	}
-	pod, replacedImage := c.pods.podOf(own.Container)
-	if pod == nil || onlyPod {
-		return ContainerMatch{Pod: pod}, pod != nil
+	found, ok := c.pods.ByUID(own.PodUID)
+	if !ok || onlyPod {
+		return ContainerMatch{Pod: found.Pod}, ok
 	}
-	return ContainerMatch{Pod: pod, Container: own.Container, replacedImage: replacedImage}, true
+	return ContainerMatch{Pod: found.Pod, Container: own.Container}, true
 }
 
 // follow makes one call after the other until ctx ends.
 func (c *ContainerCache) follow(ctx context.Context, sockets *sockets, logger *slog.Logger) {
-	var retries retryPause
-	for {
-		socket, start := sockets.choose(), time.Now()
-		err := c.call(ctx, socket)
-		if ctx.Err() != nil {
-			c.setHealth(fmt.Errorf("the cache has ended: %w", ctx.Err()), true)
-			return
-		}
-		if status.Code(err) == codes.Unimplemented {
-			err = ErrNoContainers
-		}
-		err = fmt.Errorf("watching the containers at %s: %w", socket, err)
+	call := streamCall{method: "/podsapi.v1.Containers/Watch", what: "the containers", unimplemented: ErrNoContainers}
+	call.repeat(ctx, sockets, c.read, func(err error) {
 		logStale(logger, "the cache of containers is stale", c.currentHealth().problem, err)
 		c.setHealth(err, IsRefusal(err))
-		sleep(ctx, retries.after(start, err))
-	}
+	})
+	c.setHealth(fmt.Errorf("the cache has ended: %w", ctx.Err()), true)
 }
 
-// call follows one call on a new connection to its end.
-func (c *ContainerCache) call(ctx context.Context, socket string) error {
-	connection, err := newWatchConnection(socket)
-	if err != nil {
-		return err
-	}
-	defer connection.Close()
-	ctx = metadata.AppendToOutgoingContext(ctx, "x-pods-api-slow", "coalesce")
-	stream, err := connection.openStream(ctx, "/podsapi.v1.Containers/Watch")
-	if err != nil {
-		return connection.explain(err)
-	}
+// read follows one call to its end.
+func (c *ContainerCache) read(stream grpc.ClientStream) error {
 	// It is nil after the sync.
 	initial := map[string]*Container{}
 	for {

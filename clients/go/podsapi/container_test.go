@@ -8,7 +8,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/netip"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -108,67 +107,20 @@ func TestPodHasItsContainersAndEachItsImage(t *testing.T) {
 	pod.Spec.Containers, pod.Spec.InitContainers = []corev1.Container{{Name: "a", Image: "a:1"}}, []corev1.Container{{Name: "b", Image: "b:1"}}
 	pods, _ := NewFakeCache(pod)
 	c, writer := NewFakeContainerCache(pods, Container{ID: "2", PodUID: "web", Name: "b"}, Container{ID: "1", PodUID: "web", Name: "a"},
-		Container{ID: "0", PodUID: "web", Sandbox: true}, Container{ID: "3", PodUID: "web", Name: "a"}, Container{ID: "4", PodUID: "other"})
+		Container{ID: "0", PodUID: "web", Sandbox: true}, Container{ID: "3", PodUID: "web", Name: "a"}, Container{ID: "4", PodUID: "other"},
+		Container{ID: "5", PodUID: "web", Name: "a", Image: "a:0"})
 	writer.Remove("3")
 	var images []string
 	for _, container := range c.ContainersOf("web") {
 		found, _ := c.ByID(container.ID)
 		images = append(images, found.Image())
 	}
-	equal(t, fmt.Sprintf("%q", images), `["" "a:1" "b:1"]`)
+	equal(t, fmt.Sprintf("%q", images), `["" "a:1" "b:1" "a:0"]`)
 }
 
-// podWithImage returns a pod whose container "a" has these images in the spec and in the status. Like containerd, the status has
-// a digest only in the image ID.
-func podWithImage(id, wanted, reported string) *corev1.Pod {
-	pod := podWithUID("web")
-	pod.Generation = 2
-	name, _, _ := strings.Cut(reported, "@")
-	pod.Spec.Containers = []corev1.Container{{Name: "a", Image: wanted}}
-	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "a", ContainerID: "containerd://" + id, Image: name, ImageID: reported}}
-	return pod
-}
-
-// imagesAfter returns the images of the containers "1" and "2" after these states of their pod.
-func imagesAfter(states ...*corev1.Pod) [2]string {
-	pods, writer := NewFakeCache()
-	for _, pod := range states {
-		writer.Put(pod)
-	}
-	c, _ := NewFakeContainerCache(pods, Container{ID: "1", PodUID: "web", Name: "a"}, Container{ID: "2", PodUID: "web", Name: "a"})
-	first, _ := c.ByID("1")
-	second, _ := c.ByID("2")
-	return [2]string{first.Image(), second.Image()}
-}
-
-func TestEachContainerHasItsImageInAnyOrderOfSpecAndStatus(t *testing.T) {
-	for _, test := range []struct{ old, oldStatus, next, nextStatus string }{
-		{"a", "docker.io/library/a:latest", "docker.io/a:2", "docker.io/library/a:2"},
-		{"blue/a:1", "docker.io/blue/a:1", "green/a:1", "docker.io/green/a:1"},
-		{"r.io/a@sha256:11", "r.io/a@sha256:11", "r.io/a@sha256:22", "r.io/a@sha256:22"},
-		{"r.io/a:1@sha256:11", "r.io/a:1@sha256:11", "r.io/a:1@sha256:22", "r.io/a:1@sha256:22"},
-		{"r.io/a:1", "r.io/a:1", "r.io/a:stable", "r.io/a:2"},
-	} {
-		before, after := podWithImage("1", test.old, test.oldStatus), podWithImage("2", test.next, test.nextStatus)
-		onlySpec, onlyStatus := podWithImage("1", test.next, test.oldStatus), podWithImage("2", test.old, test.nextStatus)
-		expected := [2]string{test.old, test.next}
-		equal(t, imagesAfter(before, onlySpec), expected)
-		equal(t, imagesAfter(before, onlySpec, after), expected)
-		equal(t, imagesAfter(before, after), expected)
-		equal(t, imagesAfter(before, onlyStatus, after)[1], test.next)
-	}
-}
-
-func TestContainerKeepsItsImageWhenTheSpecChangesBack(t *testing.T) {
-	images := imagesAfter(podWithImage("1", "a:1", "a:1"), podWithImage("2", "a:2", "a:2"), podWithImage("2", "a:1", "a:2"))
-	equal(t, images, [2]string{"a:1", "a:2"})
-}
-
-func TestAnotherNameInTheStatusIsNoChangeOfTheImage(t *testing.T) {
-	for _, reported := range []string{"r.io/a:stable", "r.io/b:1", "sha256:11", ""} {
-		equal(t, imagesAfter(podWithImage("1", "r.io/a:1", reported))[0], "r.io/a:1")
-		equal(t, imagesAfter(podWithImage("1", "r.io/a:1", reported), podWithImage("2", "r.io/a:1", reported))[0], "r.io/a:1")
-	}
+func TestStreamHasTheImageOfAContainer(t *testing.T) {
+	_, container, err := decodeContainerEvent([]byte(integerField(1, containerUpdated) + textField(2, textField(11, "a:0"))))
+	equal(t, err == nil && container.Image == "a:0", true)
 }
 
 func TestWorkloadFollowsTheNamesOfControllers(t *testing.T) {

@@ -1,6 +1,7 @@
 // Package podsapi gives an agent the pods of its Kubernetes node.
 //
-// A [Cache] keeps the pods in memory, finds them by UID, name, container ID and address, and reports their changes:
+// A [Cache] keeps the pods in memory, finds them by UID, name, container ID, address and the path of a log, and reports
+// their changes. On request, it also has their namespaces, the Node and the cluster's UID.
 //
 //	pods := podsapi.StartCache(ctx, podsapi.Options{})
 //	if err := pods.WaitForSync(ctx); err != nil {
@@ -17,7 +18,7 @@
 //
 // On a node without pods-api, a cache uses the kubelet's own Pods API. The kubelet ignores [Options.Fields]. Its watch
 // misses some changes, such as new labels, so the cache reads all pods again at least every 30 seconds. The calls of a
-// client fail with [ErrUnsupported].
+// client fail with [ErrUnsupported], and namespaces and the Node are not known.
 //
 // # Errors
 //

@@ -33,38 +33,23 @@ type entry struct {
 	// The hash of the encoded pod. It shows whether the pod has changed.
 	hash       uint64
 	containers []container
-	// Zero while the pod is on the node.
-	deletedAt time.Time
+	// It is nil while the pod is on the node.
+	deletion *deletion
+}
+
+type deletion struct {
+	at time.Time
+	// How long the pod is still found.
+	keep time.Duration
 }
 
 type container struct {
 	id, name string
-	// The image with which it has started, if the spec now has another one.
-	replacedImage string
+	// How often the container had restarted before it got this ID, or unknownRun.
+	run int32
 }
 
-// indexedFields returns the paths that this file and the store read.
-func indexedFields() []string {
-	paths := []string{"metadata.deletionTimestamp", "spec.hostNetwork", "status.phase", "status.podIPs"}
-	for _, list := range []string{"containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"} {
-		for _, field := range []string{"name", "containerID", "lastState.terminated.containerID", "state.terminated.finishedAt"} {
-			paths = append(paths, "status."+list+"."+field)
-		}
-	}
-	return paths
-}
-
-// The paths that show a lost sandbox.
-const conditionFields = "status.conditions.type,status.conditions.status"
-
-// withOptional adds paths to a mask if it has room for them.
-func withOptional(mask, paths string) string {
-	const maxPaths = 64
-	if longer := mask + "," + paths; mask != "" && strings.Count(longer, ",") < maxPaths {
-		return longer
-	}
-	return mask
-}
+const unknownRun = -1
 
 // lostSandbox reports whether the pod has had a container, and has no sandbox now.
 func (e *entry) lostSandbox() bool {
@@ -73,38 +58,37 @@ func (e *entry) lostSandbox() bool {
 	})
 }
 
-func (e *entry) statuses() iter.Seq[*corev1.ContainerStatus] {
-	return func(yield func(*corev1.ContainerStatus) bool) {
-		s := &e.pod.Status
-		for _, list := range [...][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses, s.EphemeralContainerStatuses} {
-			for i := range list {
-				if !yield(&list[i]) {
-					return
-				}
-			}
-		}
-	}
-}
-
 // findContainers notes the containers in the status, and the newest of the former ones.
 func (e *entry) findContainers(former []container) {
-	add := func(id, name string) {
-		if c := (container{id: withoutScheme(id), name: name}); c.id != "" && !slices.Contains(e.containers, c) {
-			e.containers = append(e.containers, c)
+	add := func(id, name string, run int32) {
+		id = withoutScheme(id)
+		if id == "" || indexOfID(e.containers, id) >= 0 {
+			return
 		}
+		// The kubelet also raises the count when it loses a container, so the first one that was seen with an ID stays.
+		if i := indexOfID(former, id); i >= 0 && former[i].run != unknownRun {
+			run = former[i].run
+		}
+		e.containers = append(e.containers, container{id, name, run})
 	}
-	for status := range e.statuses() {
-		add(status.ContainerID, status.Name)
-		if last := status.LastTerminationState.Terminated; last != nil {
-			add(last.ContainerID, status.Name)
+	for status := range statuses(e.pod) {
+		add(status.ContainerID, status.Name, status.RestartCount)
+		if last := status.LastTerminationState.Terminated; last != nil && status.ContainerID != "" {
+			add(last.ContainerID, status.Name, status.RestartCount-1)
+		} else if last != nil {
+			add(last.ContainerID, status.Name, unknownRun)
 		}
 	}
 	limit := len(e.containers) + maxFormerContainers
 	for _, c := range former {
 		if len(e.containers) < limit {
-			add(c.id, c.name)
+			add(c.id, c.name, c.run)
 		}
 	}
+}
+
+func indexOfID(containers []container, id string) int {
+	return slices.IndexFunc(containers, func(c container) bool { return c.id == id })
 }
 
 // addresses returns those that identify the pod. On the host's network, it shares them with the node.
@@ -124,13 +108,16 @@ func (e *entry) addresses() iter.Seq[netip.Addr] {
 // released reports when and whether the pod has given up its addresses. The time is zero if it is unknown.
 func (e *entry) released() (at time.Time, ok bool) {
 	if phase := e.pod.Status.Phase; phase != corev1.PodSucceeded && phase != corev1.PodFailed {
-		if !e.deleted() && e.lostSandbox() {
+		if e.deleted() {
+			return e.deletion.at, true
+		}
+		if e.lostSandbox() {
 			// The time is unknown, so every other pod that had the address comes first.
 			return time.Now().Add(time.Second - retention), true
 		}
-		return e.deletedAt, e.deleted()
+		return time.Time{}, false
 	}
-	for status := range e.statuses() {
+	for status := range statuses(e.pod) {
 		if end := status.State.Terminated; end != nil && end.FinishedAt.After(at) {
 			at = end.FinishedAt.Time
 		}
@@ -138,9 +125,9 @@ func (e *entry) released() (at time.Time, ok bool) {
 	return at, true
 }
 
-func (e *entry) deleted() bool { return !e.deletedAt.IsZero() }
+func (e *entry) deleted() bool { return e.deletion != nil }
 
-func (e *entry) expired() bool { return e.deleted() && time.Since(e.deletedAt) > retention }
+func (e *entry) expired() bool { return e.deleted() && time.Since(e.deletion.at) > e.deletion.keep }
 
 // rank orders pods with the same key: deleted ones, then those that terminate, then all others.
 func (e *entry) rank() int {

@@ -15,9 +15,10 @@ import (
 type FakeWriter struct{ cache *Cache }
 
 // NewFakeCache returns a cache that has synced these pods, and the writer that changes it. The cache needs neither a
-// socket nor a goroutine.
+// socket nor a goroutine. Its namespaces, its Node and the cluster's UID are not known until the writer puts them.
 func NewFakeCache(pods ...*corev1.Pod) (*Cache, *FakeWriter) {
-	w := &FakeWriter{newCache()}
+	w := &FakeWriter{newCache(Options{Namespaces: true, Node: true})}
+	w.SetMetadataStale(nil)
 	w.cache.sync(nil, hiddenFields{}, slog.Default())
 	for _, pod := range pods {
 		w.Put(pod)
@@ -43,6 +44,31 @@ func (w *FakeWriter) Delete(uid types.UID) { w.cache.update(func(s *store) { s.r
 
 // SetStale makes the cache stale for this reason, or current again with nil.
 func (w *FakeWriter) SetStale(reason error) { w.cache.setHealth(reason, IsRefusal(reason)) }
+
+// PutNamespace adds a copy of a namespace, or replaces the one that has the same name.
+func (w *FakeWriter) PutNamespace(namespace Object) {
+	w.cache.update(func(s *store) { s.objects.put(kindNamespace, namespace.clone()) })
+}
+
+// DeleteNamespace deletes a namespace. As in every cache, it stays as long as the cache has one of its pods.
+func (w *FakeWriter) DeleteNamespace(name string) {
+	w.cache.update(func(s *store) { s.objects.remove(kindNamespace, name) })
+}
+
+// PutNode sets the Node to a copy of this one.
+func (w *FakeWriter) PutNode(node Object) {
+	w.cache.update(func(s *store) { s.objects.put(kindNode, node.clone()) })
+}
+
+// SetClusterUID sets the cluster's UID.
+func (w *FakeWriter) SetClusterUID(uid types.UID) {
+	w.cache.update(func(s *store) { s.objects.setClusterUID(uid) })
+}
+
+// SetMetadataStale makes the namespaces and the Node stale for this reason, or current again with nil.
+func (w *FakeWriter) SetMetadataStale(reason error) {
+	w.cache.update(func(s *store) { s.objects.setProblems(reason, true) })
+}
 
 // A FakeContainerWriter changes the containers of a unit test, as a [FakeWriter] does for the pods.
 type FakeContainerWriter struct{ cache *ContainerCache }

@@ -3,8 +3,8 @@ package podsapi
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -20,10 +20,20 @@ type Options struct {
 	// /var/lib/kubelet/pods-api/pods-api.sock is used.
 	Socket string
 	// Fields is a field mask: the paths of the fields to get, such as "metadata.labels". The default is whole pods.
-	// Name, namespace and UID are always included. A cache adds what its indexes need, which leaves room for 45 paths.
+	// Name, namespace and UID are always included. A cache adds what the functions of this package need, which leaves
+	// room for 45 paths.
 	Fields []string
 	// Logger gets a warning when a cache loses its watch. The default is [slog.Default].
 	Logger *slog.Logger
+	// Namespaces makes a cache keep the namespaces of its pods, and the cluster's UID. See [Cache.Namespace].
+	Namespaces bool
+	// Node makes a cache keep the Node. See [Cache.Node].
+	Node bool
+	// KeepDeleted is how long a cache still finds a deleted pod. The default is one minute, and a negative value means
+	// not at all.
+	KeepDeleted time.Duration
+	// MaxDeleted is the most deleted pods that a cache keeps. It evicts the oldest ones first. The default is 4,096.
+	MaxDeleted int
 }
 
 // A Selector restricts a cache or a watch to some pods. The zero value selects all pods.
@@ -33,15 +43,6 @@ type Selector struct {
 	Namespace string
 	// Labels is a label selector, such as "app=web,tier notin (db)". A pod that no longer matches counts as deleted.
 	Labels string
-}
-
-// mask returns the field mask with further paths. It is empty for whole pods.
-func (o Options) mask(needed ...string) string {
-	if own := strings.TrimSpace(strings.Join(o.Fields, ",")); own == "" || own == "*" {
-		return ""
-	}
-	identity := []string{"metadata.name", "metadata.namespace", "metadata.uid"}
-	return strings.Join(slices.Concat(o.Fields, identity, needed), ",")
 }
 
 // withMetadata adds a mask and a selector to the metadata of a call.

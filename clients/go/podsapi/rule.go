@@ -36,10 +36,14 @@ var quotedKey = regexp.MustCompile("`[^`]*`")
 
 // hiddenFields has the fields that a cache needs and may not see.
 type hiddenFields struct {
-	// The paths are joined as in a rule. An index that works has no entry.
+	// All of them, joined as in a rule.
+	paths string
+	// Those of each index. An index that works has no entry.
 	byIndex map[Index]string
 	// Whether a terminating pod looks like any other.
 	deletionTimestamp bool
+	// Whether each run of a container looks like the first.
+	restartCounts bool
 }
 
 // readRule asks for the caller's access rule, because a hidden field of a pod looks like an empty one.
@@ -75,6 +79,8 @@ func hiddenBy(rule string) hiddenFields {
 		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(field+".", prefix) })
 	}
 	hidden := hiddenFields{byIndex: map[Index]string{}, deletionTimestamp: !visible("metadata.deletionTimestamp")}
+	hidden.paths = strings.Join(slices.DeleteFunc(slices.Concat(identityFields, cacheFields()), visible), "+")
+	hidden.restartCounts = strings.Contains(hidden.paths, ".restartCount")
 	for index, needed := range neededFields {
 		if paths := slices.DeleteFunc(slices.Clone(needed), visible); len(paths) > 0 {
 			hidden.byIndex[index] = strings.Join(paths, "+")

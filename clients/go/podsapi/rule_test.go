@@ -25,7 +25,7 @@ func TestEveryFormOfARuleIsUnderstood(t *testing.T) {
 }
 
 func TestHiddenFieldsNeverLeadToAWrongPod(t *testing.T) {
-	c := newCache()
+	c := newCache(Options{})
 	reads := func() string {
 		return show(c.ByName("shop", "web")) + " " + show(c.ByContainerID("c-a")) + " " + show(c.ByIP(address))
 	}
@@ -37,6 +37,7 @@ func TestHiddenFieldsNeverLeadToAWrongPod(t *testing.T) {
 	equal(t, reads(), "a none none")
 	equal(t, c.CheckIndex(IndexName), nil)
 	equal(t, errors.Unwrap(c.CheckIndex(IndexIP)), ErrHiddenFields)
+	equal(t, strings.Count(log.String(), "metadata.labels+metadata.ownerReferences"), 1)
 	equal(t, strings.Count(log.String(), "add spec.hostNetwork+status.phase"), 1)
 
 	// Either pod can be the terminating one.

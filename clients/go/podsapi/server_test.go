@@ -17,9 +17,9 @@ import (
 // A fakeServer lets the test answer each watch. It does not use the kubelet's generated code, because `go mod tidy` in
 // an agent also resolves the imports of these tests.
 type fakeServer struct {
-	server *grpc.Server
-	socket string
-	calls  chan fakeCall
+	server               *grpc.Server
+	socket               string
+	calls, metadataCalls chan fakeCall
 }
 
 type fakeCall struct {
@@ -35,10 +35,12 @@ func serve(t *testing.T) *fakeServer {
 func serveCalls(t *testing.T, answer func(request []byte) ([]byte, error)) *fakeServer {
 	// The path of t.TempDir can be too long for a socket.
 	directory := must(os.MkdirTemp("", "podsapi"))
-	s := &fakeServer{socket: filepath.Join(directory, "socket"), calls: make(chan fakeCall, 16)}
+	s := &fakeServer{socket: filepath.Join(directory, "socket"), calls: make(chan fakeCall, 16), metadataCalls: make(chan fakeCall, 16)}
 	s.server = grpc.NewServer(grpc.ForceServerCodec(rawCodec{}), grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		if method, _ := grpc.MethodFromServerStream(stream); method == "/v1alpha1.Pods/WatchPods" {
-			return s.watch(stream)
+			return watchFor(s.calls, stream)
+		} else if method == "/podsapi.v1.Metadata/Watch" {
+			return watchFor(s.metadataCalls, stream)
 		}
 		var request []byte
 		stream.RecvMsg(&request)
@@ -56,9 +58,9 @@ func serveCalls(t *testing.T, answer func(request []byte) ([]byte, error)) *fake
 	return s
 }
 
-func (s *fakeServer) watch(stream grpc.ServerStream) error {
+func watchFor(calls chan fakeCall, stream grpc.ServerStream) error {
 	call := fakeCall{stream, make(chan error, 1)}
-	s.calls <- call
+	calls <- call
 	select {
 	case err := <-call.end:
 		return err

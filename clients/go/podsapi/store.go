@@ -12,10 +12,12 @@ import (
 )
 
 const (
-	// How long a deleted pod and a released address are still found.
+	// How long a released address and a removed container are still found, and by default a deleted pod.
 	retention = time.Minute
-	// If more pods are deleted within that time, the oldest are evicted early.
-	maxDeleted = 4096
+	// If more pods are deleted within their time, the oldest are evicted early.
+	defaultMaxDeleted = 4096
+	// The maps are built anew after this many evictions.
+	evictionsPerRebuild = 4096
 )
 
 // A store has the pods and their indexes, and adds each change to the queues of the handlers. It does no I/O or locking.
@@ -25,37 +27,16 @@ type store struct {
 	containers index[string]
 	addresses  index[netip.Addr]
 	// The deleted pods, oldest first. They are still in the indexes, unless their UID has come back.
-	deleted   []*entry
-	evictions int
-	queues    map[*queue]struct{}
-	hidden    hiddenFields
+	deleted     []*entry
+	keepDeleted time.Duration
+	maxDeleted  int
+	evictions   int
+	objects     objectStore
+	shared      sharedParts
+	queues      map[*queue]struct{}
+	hidden      hiddenFields
 	// Whether the first sync has ended.
 	synced bool
-}
-
-// An index has the entries of each key, oldest first.
-type index[K comparable] map[K][]*entry
-
-func (i index[K]) set(key K, e *entry, present bool) {
-	entries := slices.DeleteFunc(i[key], func(other *entry) bool { return other == e })
-	if present {
-		entries = append(entries, e)
-	}
-	if len(entries) == 0 {
-		delete(i, key)
-	} else {
-		i[key] = entries
-	}
-}
-
-// best returns the newest entry of the highest rank, or nil.
-func (i index[K]) best(key K) (best *entry) {
-	for _, e := range i[key] {
-		if !e.expired() && (best == nil || e.rank() >= best.rank()) {
-			best = e
-		}
-	}
-	return best
 }
 
 func (s *store) setIndexed(e *entry, present bool) {
@@ -72,9 +53,9 @@ func (s *store) setIndexed(e *entry, present bool) {
 func (s *store) replace(entries []*entry) {
 	if s.uids == nil {
 		s.uids = make(map[types.UID]*entry, len(entries))
-		s.names = make(index[types.NamespacedName], len(entries))
-		s.containers = make(index[string], len(entries))
-		s.addresses = make(index[netip.Addr], len(entries))
+		s.names = newIndex[types.NamespacedName](len(entries))
+		s.containers = newIndex[string](len(entries))
+		s.addresses = newIndex[netip.Addr](len(entries))
 	} else {
 		// Deletions come first, because a new pod can have the name of an old one.
 		listed := uidsOf(entries)
@@ -92,7 +73,7 @@ func (s *store) replace(entries []*entry) {
 // finishSync notes that the store has all pods, and what the access rule hides in them. It reports whether that differs
 // from the last sync.
 func (s *store) finishSync(hidden hiddenFields) (changed bool) {
-	if changed = !maps.Equal(s.hidden.byIndex, hidden.byIndex); changed {
+	if changed = s.hidden.paths != hidden.paths; changed {
 		// Deleted pods still lack what the former rule has hidden.
 		s.evict(0)
 	}
@@ -138,16 +119,20 @@ func (s *store) put(e *entry) {
 		former = old.containers
 		s.setIndexed(old, false)
 	}
+	s.shared.inPod(e.pod)
 	e.findContainers(former)
-	e.findReplacedImages(old)
 	s.uids[e.pod.UID] = e
 	s.setIndexed(e, true)
+	s.objects.countPod(e.pod.Namespace, 1)
+	if old != nil {
+		s.objects.countPod(old.pod.Namespace, -1)
+	}
 	s.finish(next)
 }
 
 func (s *store) remove(uid types.UID) {
 	if e := s.uids[uid]; e != nil && !e.deleted() {
-		e.deletedAt = time.Now()
+		e.deletion = &deletion{at: time.Now(), keep: s.keepDeleted}
 		s.deleted = append(s.deleted, e)
 		s.finish(change{old: e.pod, pod: e.pod, deleted: true})
 	}
@@ -158,7 +143,7 @@ func (s *store) finish(c change) {
 	for queue := range s.queues {
 		queue.push(c)
 	}
-	s.evict(maxDeleted)
+	s.evict(s.maxDeleted)
 }
 
 // evict removes the deleted pods that have expired, and the oldest ones beyond the limit.
@@ -167,16 +152,17 @@ func (s *store) evict(limit int) {
 		if e := s.deleted[0]; s.uids[e.pod.UID] == e {
 			delete(s.uids, e.pod.UID)
 			s.setIndexed(e, false)
+			s.objects.countPod(e.pod.Namespace, -1)
 		}
 		s.deleted[0] = nil
 		s.deleted = s.deleted[1:]
 		s.evictions++
 	}
 	// Deleted keys leave marks in a map, which make it grow slowly although its length stays the same.
-	if s.evictions >= maxDeleted {
+	if s.evictions >= evictionsPerRebuild {
 		s.evictions = 0
-		s.uids, s.names = maps.Collect(maps.All(s.uids)), maps.Collect(maps.All(s.names))
-		s.containers, s.addresses = maps.Collect(maps.All(s.containers)), maps.Collect(maps.All(s.addresses))
+		s.uids, s.names = maps.Collect(maps.All(s.uids)), s.names.rebuilt()
+		s.containers, s.addresses = s.containers.rebuilt(), s.addresses.rebuilt()
 	}
 }
 
@@ -193,10 +179,16 @@ func (s *store) pods() []*corev1.Pod {
 }
 
 func (s *store) byName(name types.NamespacedName) (Match, bool) {
-	best := s.names.best(name)
-	isRival := func(e *entry) bool { return e != best && !e.deleted() }
-	if s.hidden.disable(IndexName) || (s.hidden.deletionTimestamp && slices.ContainsFunc(s.names[name], isRival)) {
+	if s.hidden.disable(IndexName) {
 		return Match{}, false
+	}
+	best := s.names.best(name)
+	if s.hidden.deletionTimestamp {
+		for e := range s.names.all(name) {
+			if e != best && !e.deleted() {
+				return Match{}, false
+			}
+		}
 	}
 	return best.match()
 }
@@ -208,7 +200,7 @@ func (s *store) byContainerID(id string) (Match, bool) {
 	e := s.containers.best(id)
 	m, ok := e.match()
 	if ok {
-		c := e.containers[slices.IndexFunc(e.containers, func(c container) bool { return c.id == id })]
+		c := e.containers[indexOfID(e.containers, id)]
 		m.ContainerID, m.ContainerName = c.id, c.name
 	}
 	return m, ok
@@ -221,7 +213,7 @@ func (s *store) byIP(ip netip.Addr) (Match, bool) {
 	var owner, former *entry
 	var latest time.Time
 	ambiguous := false
-	for _, e := range s.addresses[ip] {
+	for e := range s.addresses.all(ip) {
 		switch at, released := e.released(); {
 		case released:
 			if time.Since(at) <= retention && !at.Before(latest) {

@@ -104,15 +104,15 @@ func TestAddressLeadsToItsOwnerOrElseTheLastOne(t *testing.T) {
 			{pod("a", onHost), pod("b", finished(2*time.Minute)), "none"},
 			{pod("a"), pod("b"), "none"},
 		} {
-			equal(t, show(set(newCache(), test.a, test.b).ByIP(address)), test.want)
-			equal(t, show(set(newCache(), test.b, test.a).ByIP(netip.AddrFrom16(address.As16()))), test.want)
+			equal(t, show(set(newCache(Options{}), test.a, test.b).ByIP(address)), test.want)
+			equal(t, show(set(newCache(Options{}), test.b, test.a).ByIP(netip.AddrFrom16(address.As16()))), test.want)
 		}
 	})
 }
 
 func TestDeletedPodIsFoundForAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := set(set(newCache(), pod("a")))
+		c := set(set(newCache(Options{}), pod("a")))
 		reads := func() [4]string {
 			return [...]string{show(c.ByUID("a")), show(c.ByName("shop", "web")), show(c.ByContainerID("c-a")), show(c.ByIP(address))}
 		}
@@ -130,8 +130,24 @@ func TestDeletedPodIsFoundForAMinute(t *testing.T) {
 	})
 }
 
+func TestOptionsSayHowLongAndHowManyDeletedPodsAreFound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := set(newCache(Options{KeepDeleted: time.Hour, MaxDeleted: 2}), pod("a"), pod("b"), pod("c"))
+		reads := func() string {
+			return show(c.ByUID("a")) + ", " + show(c.ByContainerID("c-b")) + ", " + show(c.ByIP(address))
+		}
+		set(set(c, pod("b"), pod("c")))
+		time.Sleep(time.Hour)
+		// Another pod can have the address by now.
+		equal(t, reads(), "none, b main deleted, none")
+		time.Sleep(time.Second)
+		equal(t, reads(), "none, none, none")
+		equal(t, show(set(set(newCache(Options{KeepDeleted: -1}), pod("a"))).ByUID("a")), "none")
+	})
+}
+
 func TestContainersOfAllKindsAndTheLastFormerOnesAreFound(t *testing.T) {
-	c := newCache()
+	c := newCache(Options{})
 	for i := range maxFormerContainers + 2 {
 		set(c, pod("a", runs(fmt.Sprint(i)), func(p *corev1.Pod) {
 			last := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ContainerID: "cri-o://i"}}
@@ -144,8 +160,19 @@ func TestContainersOfAllKindsAndTheLastFormerOnesAreFound(t *testing.T) {
 	}
 }
 
+func TestPodsShareOnlyEqualConditions(t *testing.T) {
+	ready := func(status corev1.ConditionStatus) func(*corev1.Pod) {
+		return func(p *corev1.Pod) {
+			p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: status}}
+		}
+	}
+	pods := set(newCache(Options{}), pod("a", ready("True")), pod("b", ready("False")), pod("c", ready("True"))).List()
+	equal(t, &pods[0].Status.Conditions[0], &pods[2].Status.Conditions[0])
+	equal(t, pods[1].Status.Conditions[0].Status, "False")
+}
+
 func TestReadsAllocateNothing(t *testing.T) {
-	c := set(newCache(), pod("a"), pod("b", finished(0)))
+	c := set(newCache(Options{}), pod("a"), pod("b", finished(0)))
 	equal(t, testing.AllocsPerRun(1000, func() {
 		c.ByContainerID("containerd://c-a")
 		c.ByIP(address)
@@ -176,7 +203,7 @@ func handle(ctx context.Context, c *Cache) <-chan string {
 
 func TestSlowHandlerGetsOneChangeForEachPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := set(newCache(), pod("a"), pod("b"))
+		c := set(newCache(Options{}), pod("a"), pod("b"))
 		changes := handle(t.Context(), c)
 		equal(t, <-changes, "add c-a")
 		synctest.Wait()
@@ -190,7 +217,7 @@ func TestSlowHandlerGetsOneChangeForEachPod(t *testing.T) {
 
 func TestHandlerLearnsOnceThatItHasHadTheInitialPods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCache()
+		c := newCache(Options{})
 		start := func() *string {
 			calls := new("")
 			onAdd := func(p *corev1.Pod) { *calls += string(p.UID) + " " }

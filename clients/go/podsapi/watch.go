@@ -29,6 +29,8 @@ const (
 	pingAfter, pingTimeout = 20 * time.Second, 10 * time.Second
 	// A fixed flow-control window saves the pings with which gRPC would find its size.
 	windowBytes = 1 << 20
+	// A watch sends only one small request. gRPC would keep a buffer of 32 KiB for that.
+	writeBufferBytes = 2 << 10
 )
 
 // The values of v1alpha1.EventType.
@@ -70,11 +72,11 @@ type message struct {
 	hash uint64
 }
 
-func newWatch(options Options, selector Selector, needed ...string) *watch {
+func newWatch(options Options, selector Selector) *watch {
 	sockets := options.sockets()
 	sockets.forWatch = true
 	logger := cmp.Or(options.Logger, slog.Default())
-	return &watch{sockets: sockets, mask: options.mask(needed...), selector: selector, logger: logger}
+	return &watch{sockets: sockets, mask: options.mask(), selector: selector, logger: logger}
 }
 
 func (w *watch) events(ctx context.Context) iter.Seq2[Event, error] {
@@ -125,7 +127,8 @@ func (r *retryPause) after(start time.Time, err error) time.Duration {
 func newWatchConnection(socket string) (*connection, error) {
 	return newConnection(socket,
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
-		grpc.WithInitialWindowSize(windowBytes), grpc.WithInitialConnWindowSize(windowBytes))
+		grpc.WithInitialWindowSize(windowBytes), grpc.WithInitialConnWindowSize(windowBytes),
+		grpc.WithWriteBufferSize(writeBufferBytes))
 }
 
 func sleep(ctx context.Context, duration time.Duration) {
@@ -178,16 +181,15 @@ func (w *watch) open(ctx context.Context, connection *connection) (grpc.ClientSt
 		return nil, err
 	}
 	ctx = metadata.AppendToOutgoingContext(ctx, "x-pods-api-resume", strconv.FormatUint(w.revision, 10))
-	return connection.openStream(ctx, "/v1alpha1.Pods/WatchPods")
+	return connection.openStream(ctx, "/v1alpha1.Pods/WatchPods", nil)
 }
 
-// openStream calls a method whose request is empty.
-func (c *connection) openStream(ctx context.Context, method string) (grpc.ClientStream, error) {
+func (c *connection) openStream(ctx context.Context, method string, request []byte) (grpc.ClientStream, error) {
 	stream, err := c.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
 	if err != nil {
 		return nil, err
 	}
-	if err := stream.SendMsg([]byte{}); err != nil {
+	if err := stream.SendMsg(request); err != nil {
 		return nil, err
 	}
 	return stream, stream.CloseSend()

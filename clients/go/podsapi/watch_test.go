@@ -25,10 +25,7 @@ func TestCacheResumesOrReplacesItsPodsAtOnce(t *testing.T) {
 	changes := handle(t.Context(), c)
 	(<-s.calls).end <- status.Error(codes.FailedPrecondition, "not ready")
 	call := s.accept(t, "0")
-	// The two paths of the conditions do not take the caller's room.
-	equal(t, strings.Count(call.metadata("x-kubernetes-fieldmask"), ","), 64-45+2)
-	full := strings.Repeat("a,", 62) + "a"
-	equal(t, withOptional(full, conditionFields), full)
+	equal(t, strings.Contains(call.metadata("x-kubernetes-fieldmask"), ",metadata.ownerReferences,"), true)
 	call.SendMsg([]byte(integerField(1, eventAdded) + textField(2, "no pod")))
 	call.sync(5, pod("a"), pod("b"))
 	equal(t, c.WaitForSync(t.Context()), nil)

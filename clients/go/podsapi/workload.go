@@ -8,7 +8,8 @@ import (
 )
 
 // Workload returns the kind and the name of what runs a pod, such as "Deployment" and "web". A pod without a controller,
-// and a static pod, is its own workload. It needs the fields metadata.ownerReferences and metadata.labels.
+// and a static pod, is its own workload. It needs metadata.ownerReferences and metadata.labels, which a cache adds to
+// its mask.
 //
 // It asks no server, but follows the names that controllers give, also those of Argo Rollouts and OpenShift. So it takes
 // every Job whose name ends with eight digits that could be a recent time for one of a CronJob.

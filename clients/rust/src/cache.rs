@@ -11,9 +11,8 @@ use futures_core::Stream;
 use tokio::sync::watch;
 
 use crate::changes::ChangeQueue;
-use crate::entry::{CONDITIONS, indexed_fields};
 use crate::writer::{CacheWriter, SharedState};
-use crate::{Change, Error, Index, Match, Options, Pod, Status, Watch};
+use crate::{Change, Error, Index, LogPath, Match, Options, Pod, Status, Watch, metadata};
 
 /// Keeps the pods of the node in memory. Clones share them.
 ///
@@ -21,11 +20,11 @@ use crate::{Change, Error, Index, Match, Options, Pod, Status, Watch};
 /// the changes that it has missed, or replaces all pods in one step. It logs a warning with `tracing` when it
 /// becomes stale.
 ///
-/// The methods that find one pod allocate nothing. They also find deleted pods for a minute, at most the last
-/// 4,096.
+/// The methods that find one object allocate nothing. They also find deleted pods, by default for a minute:
+/// see [`Options::keep_deleted`].
 #[derive(Debug, Clone)]
 pub struct Cache {
-    state: Arc<SharedState>,
+    pub(crate) state: Arc<SharedState>,
     /// The task sends why the cache is stale. It ends when the last receiver is dropped.
     problem: watch::Receiver<Option<Error>>,
     /// Keeps that channel open in a fake cache, which has no task.
@@ -52,38 +51,38 @@ impl Cache {
     /// Outside of a tokio runtime.
     #[must_use]
     pub fn start(options: Options) -> Self {
-        Self::start_with(options, &[CONDITIONS])
-    }
-
-    /// Adds each group of paths to the field mask, if that has room for it.
-    pub(crate) fn start_with(options: Options, optional_fields: &[&str]) -> Self {
-        let (cache, writer) = Self::without_task();
-        let options = options.and_fields(&indexed_fields());
-        let options =
-            optional_fields.iter().fold(options, |options, paths| options.and_optional_fields(paths));
-        let events = Watch::new(options).with_hidden_fields();
+        let (cache, writer) = Self::without_task(&options);
+        let events = Watch::new(options.clone().with_fields_of_cache()).with_hidden_fields();
         tokio::spawn(async move {
             tokio::select! {
                 () = writer.problem.closed() => {}
                 () = writer.follow(events) => {}
+                () = metadata::follow(&writer.state, &options), if options.has_namespaces || options.has_node => {}
             }
         });
         Self { _sender: None, ..cache }
     }
 
-    pub(crate) fn without_task() -> (Self, CacheWriter) {
+    pub(crate) fn without_task(options: &Options) -> (Self, CacheWriter) {
         let (sender, problem) = watch::channel(Some(Error::NotSynced));
-        let writer = CacheWriter { state: Arc::default(), problem: sender.clone() };
+        let writer = CacheWriter { state: Arc::new(SharedState::new(options)), problem: sender.clone() };
         (Self { state: writer.state.clone(), problem, _sender: Some(sender) }, writer)
     }
 
     /// Waits until the cache is not stale.
     ///
+    /// If the options ask for namespaces or the Node, also waits until the server has sent them, or has said
+    /// why it does not. That is no error here, because the pods work without them: see
+    /// [`metadata_stale`](Self::metadata_stale).
+    ///
     /// # Errors
     ///
     /// Returns why the cache is stale: after `timeout`, or at once after a [refusal](Error::is_refusal).
     pub async fn wait_for_sync(&self, timeout: Duration) -> Result<(), Error> {
-        wait_for_sync(self.problem.clone(), timeout).await
+        let start = tokio::time::Instant::now();
+        wait_for_sync(self.problem.clone(), timeout).await?;
+        let first_answer = self.state.read().store.metadata.first_answer.subscribe();
+        wait_for_sync(first_answer, timeout.saturating_sub(start.elapsed())).await
     }
 
     /// Returns `None` while the cache follows the server, and otherwise the reason why it does not. A server
@@ -113,13 +112,6 @@ impl Cache {
         self.state.read().store.by_uid(uid, Instant::now())
     }
 
-    /// Returns the pod of a container, and the container's image if the spec now has another one.
-    pub(crate) fn pod_of(&self, container: &crate::Container) -> Option<(Arc<Pod>, Option<Arc<str>>)> {
-        let state = self.state.read();
-        let entry = state.store.entry(&container.pod_uid, Instant::now())?;
-        Some((entry.pod.clone(), entry.replaced_image(&container.id)))
-    }
-
     /// Finds a pod by its name. Prefers a pod that is not deleted, and then one that does not terminate.
     pub fn by_name(&self, namespace: &str, name: &str) -> Option<Match> {
         self.state.read().store.by_name(namespace, name, Instant::now())
@@ -140,6 +132,17 @@ impl Cache {
     /// network.
     pub fn by_ip(&self, ip: IpAddr) -> Option<Match> {
         self.state.read().store.by_ip(ip, Instant::now())
+    }
+
+    /// Finds the pod and the container that have written a log. The path is that of a file below
+    /// `/var/log/pods`, also a rotated one, or of a link in `/var/log/containers`. These directories can be
+    /// mounted anywhere. Reads no file.
+    ///
+    /// The match has the ID of the run that has written the file, if the cache has seen that run in the pod's
+    /// status. Only the name of a container of which the cache has no ID at all is allocated.
+    pub fn by_log_path(&self, path: &str) -> Option<Match> {
+        let log = LogPath::parse(path)?;
+        self.state.read().store.by_log_path(log, Instant::now())
     }
 
     /// Returns a stream with [`Change::Added`] for each pod, and then with the changes.

@@ -20,8 +20,9 @@ pub use self::origin::Origin;
 use self::resolver::Resolver;
 use self::store::{ContainerStore, NamespaceKind, StoredContainer};
 pub(crate) use self::writer::StoreWriter;
-use crate::entry::{CONDITIONS, without_scheme};
-use crate::{Cache, Client, Container, Error, Options, Pod, cache, image};
+use crate::entry::without_scheme;
+use crate::pod::image_in_spec;
+use crate::{Cache, Client, Container, Error, Options, Pod, cache};
 
 /// Finds containers and their pods by the keys that the kernel has. Clones share them. The methods that begin
 /// with `by` allocate nothing.
@@ -55,19 +56,21 @@ pub struct ContainerMatch {
     pub container: Option<Arc<Container>>,
     /// Whether the container's cgroup no longer exists.
     pub is_removed: bool,
-    /// The container's image, if the spec now has another one.
-    replaced_image: Option<Arc<str>>,
 }
 
 impl ContainerMatch {
     /// The container's image, as the pod's spec names it. `None` for a sandbox, and until the container has
-    /// its name. The cache adds the fields for it to a field mask that has room for them.
+    /// its name.
     ///
-    /// After `kubectl set image`, the old container keeps its image if the cache has seen that image in both
-    /// the spec and the status. Otherwise, such as when the cache starts after the change, it gets the new one.
+    /// After `kubectl set image`, the old container keeps its image, because the runtime reports it.
+    /// containerd 1.6 does not, so there each container has the image that is in the spec now.
     pub fn image(&self) -> Option<&str> {
-        let name = &self.container.as_ref()?.name;
-        self.replaced_image.as_deref().or_else(|| image::in_spec(&self.pod, name))
+        let container = self.container.as_ref()?;
+        if container.image.is_empty() {
+            image_in_spec(&self.pod, &container.name)
+        } else {
+            Some(&container.image)
+        }
     }
 }
 
@@ -82,8 +85,7 @@ impl ContainerCache {
     #[must_use]
     pub fn start(options: Options) -> Self {
         let options = options.namespace("").labels("");
-        let optional_fields = [CONDITIONS, image::SPEC_FIELDS, image::STATUS_FIELDS];
-        let (cache, writer) = Self::without_task(Cache::start_with(options.clone(), &optional_fields));
+        let (cache, writer) = Self::without_task(Cache::start(options.clone()));
         let resolver = Some(Arc::new(Resolver::start(Client::new(options.clone()), cache.changed.clone())));
         tokio::spawn(async move {
             tokio::select! {
@@ -184,10 +186,8 @@ impl ContainerCache {
     }
 
     fn with_pod(&self, stored: &StoredContainer, is_shared: bool) -> Option<ContainerMatch> {
-        let (pod, replaced_image) = self.pods.pod_of(&stored.container)?;
         Some(ContainerMatch {
-            pod,
-            replaced_image: replaced_image.filter(|_| !is_shared),
+            pod: self.pods.by_uid(&stored.container.pod_uid)?.pod,
             container: (!is_shared).then(|| stored.container.clone()),
             is_removed: stored.is_removed,
         })

@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::k8s::io::api::core::v1::ContainerStatus;
-use crate::{Match, Pod, image};
+use crate::{Match, Pod};
 
-/// How long a deleted pod and a released address are still found.
+/// How long a released address and a removed container are still found, and by default a deleted pod.
 pub(crate) const RETENTION: Duration = Duration::from_secs(60);
-/// The paths that show a lost sandbox.
-pub(crate) const CONDITIONS: &str = "status.conditions.type,status.conditions.status";
+/// Tools print at least this many digits of a container's ID.
+pub(crate) const SHORT_ID: usize = 12;
 /// How many containers an entry remembers after they have left the pod's status.
 const MAX_FORMER_CONTAINERS: usize = 32;
 
@@ -26,8 +26,8 @@ pub(crate) struct Entry {
 pub(crate) struct Container {
     pub(crate) id: Arc<str>,
     pub(crate) name: Arc<str>,
-    /// The image with which it has started, if the spec now has another one.
-    pub(crate) replaced_image: Option<Arc<str>>,
+    /// How often the container had restarted before it got this ID, if that is known.
+    pub(crate) run: Option<u32>,
 }
 
 /// Of pods with the same key, the highest is found.
@@ -41,31 +41,30 @@ pub(crate) enum Rank {
 impl Entry {
     /// Notes the containers in the status, and the newest of the former ones. `old` is the pod's last state.
     pub(crate) fn new(pod: Arc<Pod>, old: Option<&Entry>) -> Self {
-        let mut containers = Vec::new();
+        let former = old.map_or(&[][..], |old| &old.containers);
+        let mut containers = Vec::<Container>::new();
         for status in statuses(&pod) {
             let last = status.last_state.as_ref().and_then(|state| state.terminated.as_ref());
-            let ids = [status.container_id(), last.map_or("", |last| last.container_id())];
-            for id in ids.map(without_scheme).into_iter().filter(|id| !id.is_empty()) {
-                containers.push(Container {
-                    id: id.into(),
-                    name: status.name().into(),
-                    replaced_image: None,
-                });
+            let run = u32::try_from(status.restart_count()).ok();
+            let last_run =
+                if status.container_id().is_empty() { None } else { run.and_then(|run| run.checked_sub(1)) };
+            for (id, run) in
+                [(status.container_id(), run), (last.map_or("", |last| last.container_id()), last_run)]
+            {
+                let id = without_scheme(id);
+                if id.is_empty() || containers.iter().any(|container| *container.id == *id) {
+                    continue;
+                }
+                // The kubelet also raises the count when it loses a container, so the first one that was seen
+                // with an ID stays.
+                let seen = former.iter().find(|former| *former.id == *id).and_then(|former| former.run);
+                containers.push(Container { id: id.into(), name: status.name().into(), run: seen.or(run) });
             }
         }
-        let former = old.iter().flat_map(|old| &old.containers);
-        let former = former.filter(|former| containers.iter().all(|container| container.id != former.id));
+        let former =
+            former.iter().filter(|former| containers.iter().all(|container| container.id != former.id));
         containers.extend(former.take(MAX_FORMER_CONTAINERS).cloned().collect::<Vec<_>>());
-        for container in &mut containers {
-            container.replaced_image = old.and_then(|old| image::replaced(&pod, old, container));
-        }
         Self { pod, containers, deleted_at: OnceLock::new() }
-    }
-
-    /// The image of the container with this ID, if the spec now has another one.
-    pub(crate) fn replaced_image(&self, id: &str) -> Option<Arc<str>> {
-        let mut replaced = self.containers.iter().filter(|container| container.replaced_image.is_some());
-        replaced.find(|container| *container.id == *id)?.replaced_image.clone()
     }
 
     /// The addresses that identify the pod. On the host's network, it shares them with the node.
@@ -103,8 +102,8 @@ impl Entry {
         self.deleted_at.get().is_some()
     }
 
-    pub(crate) fn is_expired(&self, now: Instant) -> bool {
-        self.deleted_at.get().is_some_and(|deleted| now - *deleted > RETENTION)
+    pub(crate) fn is_expired(&self, retention: Duration, now: Instant) -> bool {
+        self.deleted_at.get().is_some_and(|deleted| now - *deleted > retention)
     }
 
     pub(crate) fn rank(&self) -> Rank {
@@ -118,19 +117,6 @@ impl Entry {
     pub(crate) fn to_match(&self) -> Match {
         Match { is_deleted: self.is_deleted(), ..Match::new(self.pod.clone()) }
     }
-}
-
-/// The mask of the fields that this module reads.
-pub(crate) fn indexed_fields() -> String {
-    let mut mask = "metadata.deletionTimestamp,spec.hostNetwork,status.phase,status.podIPs".to_owned();
-    for list in ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"] {
-        for field in
-            ["name", "containerID", "lastState.terminated.containerID", "state.terminated.finishedAt"]
-        {
-            mask.extend([",status.", list, ".", field]);
-        }
-    }
-    mask
 }
 
 pub(crate) fn without_scheme(id: &str) -> &str {

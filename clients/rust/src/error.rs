@@ -49,6 +49,19 @@ pub enum Error {
         "the server is the kubelet or an older pods-api, and has no stream of containers; install pods-api 0.5.0 or later"
     )]
     NoContainers,
+    /// The server is the kubelet, or a release of pods-api before 0.11.0.
+    #[error(
+        "the server is the kubelet or an older pods-api, and has no namespaces and no Node; install pods-api 0.11.0 or later"
+    )]
+    NoMetadata,
+    /// The server does not follow the namespaces or the Node at the API server, or has not sent them yet. The
+    /// text says why.
+    #[error("{0}")]
+    MetadataStale(Arc<str>),
+    /// The cache does not have a namespace, the Node or the cluster's UID. The text says why. An object that is
+    /// not known can have any labels, so do not treat it as one without labels.
+    #[error("not known: {0}")]
+    NotKnown(Arc<str>),
     /// It is not known whether a cgroup belongs to a pod. See [`Origin::Unknown`](crate::Origin::Unknown).
     #[error("the cgroup is not known; it may have been removed before the server saw it")]
     UnknownCgroup,
@@ -66,8 +79,12 @@ impl Error {
                 status.code(),
                 Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented
             ),
-            Self::Unsupported | Self::NoContainers | Self::HiddenFields { .. } => true,
-            Self::NotSynced | Self::OnlyStaticPods | Self::UnknownCgroup => false,
+            Self::Unsupported | Self::NoContainers | Self::NoMetadata | Self::HiddenFields { .. } => true,
+            Self::NotSynced
+            | Self::OnlyStaticPods
+            | Self::MetadataStale(_)
+            | Self::NotKnown(_)
+            | Self::UnknownCgroup => false,
         }
     }
 }
@@ -83,7 +100,9 @@ fn describe(status: &Status) -> String {
 
 fn advice(cause: &io::Error) -> &'static str {
     match cause.kind() {
-        io::ErrorKind::PermissionDenied => "run as root, or set --socket-group of the server",
+        io::ErrorKind::PermissionDenied => {
+            "run as root, or set access.socketMode of the chart, or --socket-mode of the server"
+        }
         _ => "check that pods-api runs, and that this directory is mounted",
     }
 }

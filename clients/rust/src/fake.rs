@@ -14,11 +14,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use pods_api_proto::podsapi::v1::ObjectKind;
+
 use crate::containers::StoreWriter;
 use crate::k8s::io::api::core::v1::{ContainerStatus, PodIp};
 use crate::rule::HiddenFields;
 use crate::writer::CacheWriter;
-use crate::{Cache, Container, ContainerCache, Error, Pod};
+use crate::{Cache, Container, ContainerCache, Error, ObjectMetadata, Options, Pod};
 
 /// Changes a fake cache. When a method returns, the cache and its streams of changes have the change.
 #[derive(Debug, Clone)]
@@ -43,6 +45,34 @@ impl Writer {
     /// Makes the cache stale for this reason, or current again with `None`.
     pub fn set_stale(&self, reason: Option<Error>) {
         self.0.set_problem(reason);
+    }
+
+    /// Adds a namespace, or replaces the one that has the same name. Start with [`ObjectMetadata::default`].
+    pub fn put_namespace(&self, namespace: ObjectMetadata) {
+        self.0.state.write().store.metadata.put(ObjectKind::Namespace, namespace);
+    }
+
+    /// Deletes a namespace. As in every cache, it stays as long as the cache has one of its pods.
+    pub fn delete_namespace(&self, name: &str) {
+        self.0.state.write().store.metadata.remove(ObjectKind::Namespace, name);
+    }
+
+    /// Sets the Node.
+    pub fn put_node(&self, node: ObjectMetadata) {
+        self.0.state.write().store.metadata.put(ObjectKind::Node, node);
+    }
+
+    /// Sets the cluster's UID.
+    pub fn set_cluster_uid(&self, uid: &str) {
+        self.0.state.write().store.metadata.set_cluster_uid(uid);
+    }
+
+    /// Makes the namespaces and the Node stale for this reason, or current again with `None`.
+    pub fn set_metadata_stale(&self, reason: Option<Error>) {
+        let metadata = &mut self.0.state.write().store.metadata;
+        metadata.set_problem(ObjectKind::Namespace, reason.clone());
+        metadata.set_problem(ObjectKind::Node, reason);
+        metadata.first_answer.send_replace(None);
     }
 }
 
@@ -98,11 +128,13 @@ impl PodBuilder {
 }
 
 /// Creates a cache that has synced these pods, and the writer that changes it. Each pod needs a UID of its
-/// own.
+/// own. Its namespaces, its Node and the cluster's UID are not known until the writer puts them.
 pub fn cache(pods: impl IntoIterator<Item = Pod>) -> (Cache, Writer) {
-    let (cache, writer) = Cache::without_task();
+    let (cache, writer) = Cache::without_task(&Options::default().with_namespaces().with_node());
     writer.sync(pods.into_iter().map(Arc::new).collect(), &HiddenFields::default());
-    (cache, Writer(writer))
+    let writer = Writer(writer);
+    writer.set_metadata_stale(None);
+    (cache, writer)
 }
 
 /// Changes the containers of a unit test, as a [`Writer`] does for the pods.

@@ -1,7 +1,7 @@
 //! Gives an agent the pods of its Kubernetes node.
 //!
-//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID and address, and reports
-//!   their [`Changes`].
+//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID, address and [`LogPath`], and
+//!   reports their [`Changes`]. On request, it also has their namespaces, the Node and the cluster's UID.
 //! - A [`ContainerCache`] finds the container of a kernel event, and an [`EventQueue`] does so without ever
 //!   waiting.
 //! - A [`Client`] asks the server what only the server knows, such as the pod of a process.
@@ -24,9 +24,8 @@
 //!
 //! # Features
 //!
-//! [`Pod`] is generated from the protobuf schema of Kubernetes. It never gains a field, because that would
-//! break code which constructs one. For fields of a later Kubernetes, decode the bytes of the gRPC API with
-//! your own types. Two features add conversions to [`PodExt`]:
+//! [`Pod`] is generated from the protobuf schema of Kubernetes. It gains fields when that schema does, so
+//! construct its types with `..Default::default()`. Two features add conversions to [`PodExt`]:
 //!
 //! - `k8s-openapi` adds `to_openapi`, which returns the `Pod` of k8s-openapi 0.29. As with kube-rs, the agent
 //!   selects the version of Kubernetes with a feature of that crate.
@@ -36,7 +35,8 @@
 //!
 //! On a node without pods-api, a cache uses the kubelet's own Pods API. The kubelet ignores
 //! [`Options::fields`]. Its watch misses some changes, such as new labels, so the cache reads all pods again
-//! at least every 30 seconds. The calls of a client fail with [`Error::Unsupported`].
+//! at least every 30 seconds. The calls of a client fail with [`Error::Unsupported`], and namespaces and the
+//! Node are not known.
 
 #![forbid(unsafe_code)]
 
@@ -48,16 +48,19 @@ mod containers;
 mod entry;
 mod error;
 pub mod fake;
-mod image;
 #[cfg(feature = "json")]
 mod json;
 mod kubelet;
+mod log_path;
+mod mask;
+mod metadata;
 mod options;
 mod pacer;
 mod pod;
 mod rule;
 mod selector;
 mod store;
+mod stream_call;
 mod watch;
 mod writer;
 
@@ -66,12 +69,14 @@ pub use changes::Change;
 pub use client::{Client, Identity, Key};
 pub use containers::{ContainerCache, ContainerChange, ContainerChanges, ContainerMatch, EventQueue, Origin};
 pub use error::Error;
+pub use log_path::LogPath;
+pub use metadata::{MetadataChange, MetadataChanges};
 pub use options::Options;
 pub use pod::{Match, PodExt};
 /// The types of the fields of a [`Pod`].
 pub use pods_api_proto::k8s;
 pub use pods_api_proto::k8s::io::api::core::v1::Pod;
-pub use pods_api_proto::podsapi::v1::Container;
+pub use pods_api_proto::podsapi::v1::{Container, ObjectMetadata};
 pub use rule::Index;
 pub use tonic::{Code, Status};
 pub use watch::{Event, Watch};

@@ -1,14 +1,15 @@
 //! What an agent can choose, and the requests that follow from it.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use tonic::{Request, Status};
 
-use crate::Error;
 use crate::selector::Selector;
+use crate::store::Retention;
+use crate::{Error, mask};
 
 const MAX_METADATA_BYTES: usize = 8 << 10;
-const MAX_PATHS: usize = 64;
 
 /// Configures a [`Cache`](crate::Cache), a [`Client`](crate::Client) or a [`Watch`](crate::Watch). The
 /// default works on a node.
@@ -20,6 +21,9 @@ pub struct Options {
     mask: Option<String>,
     namespace: String,
     labels: String,
+    pub(crate) retention: Retention,
+    pub(crate) has_namespaces: bool,
+    pub(crate) has_node: bool,
 }
 
 impl Options {
@@ -34,12 +38,12 @@ impl Options {
     /// Sets a field mask: the paths of the fields to get, such as `metadata.labels`. The default is whole
     /// pods.
     ///
-    /// Name, namespace and UID are always included. A cache adds what its indexes need, which leaves room for
-    /// 45 paths.
+    /// Name, namespace and UID are always included. A cache adds what the functions of this crate need,
+    /// which leaves room for 45 paths.
     pub fn fields(self, paths: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let mask = paths.into_iter().map(Into::into).collect::<Vec<String>>().join(",");
         let mask = Some(mask).filter(|mask| !matches!(mask.trim(), "" | "*"));
-        Self { mask, ..self }.and_fields("metadata.name,metadata.namespace,metadata.uid")
+        Self { mask: mask.map(|mask| format!("{mask},{}", mask::IDENTITY.join(","))), ..self }
     }
 
     /// Restricts a cache or a watch to one namespace. The default, `""`, means all. A client ignores it.
@@ -55,18 +59,29 @@ impl Options {
         Self { labels: selector.into(), ..self }
     }
 
-    pub(crate) fn and_fields(self, paths: &str) -> Self {
-        Self { mask: self.mask.map(|mask| format!("{mask},{paths}")), ..self }
+    /// Makes a cache keep the namespaces of its pods, and the cluster's UID. See
+    /// [`Cache::namespace`](crate::Cache::namespace).
+    pub fn with_namespaces(self) -> Self {
+        Self { has_namespaces: true, ..self }
     }
 
-    /// Adds paths only if the mask has room for them.
-    pub(crate) fn and_optional_fields(self, paths: &str) -> Self {
-        let longer = self.clone().and_fields(paths);
-        if longer.mask.as_ref().is_some_and(|mask| mask.split(',').count() > MAX_PATHS) {
-            self
-        } else {
-            longer
-        }
+    /// Makes a cache keep the Node. See [`Cache::node`](crate::Cache::node).
+    pub fn with_node(self) -> Self {
+        Self { has_node: true, ..self }
+    }
+
+    /// Sets how long a cache still finds a deleted pod. The default is one minute.
+    pub fn keep_deleted(self, time: Duration) -> Self {
+        Self { retention: Retention { time, ..self.retention }, ..self }
+    }
+
+    /// Sets the most deleted pods that a cache keeps. It evicts the oldest ones first. The default is 4,096.
+    pub fn max_deleted(self, pods: usize) -> Self {
+        Self { retention: Retention { pods, ..self.retention }, ..self }
+    }
+
+    pub(crate) fn with_fields_of_cache(self) -> Self {
+        Self { mask: self.mask.as_deref().map(mask::of_cache), ..self }
     }
 
     pub(crate) fn named_socket(&self) -> Option<PathBuf> {
@@ -84,8 +99,11 @@ impl Options {
     }
 
     pub(crate) fn request_with_selectors<T>(&self, message: T) -> Result<Request<T>, Error> {
-        let request =
-            with_metadata(self.request(message)?, "x-pods-api-namespace", "namespace", &self.namespace)?;
+        self.add_selectors(self.request(message)?)
+    }
+
+    pub(crate) fn add_selectors<T>(&self, request: Request<T>) -> Result<Request<T>, Error> {
+        let request = with_metadata(request, "x-pods-api-namespace", "namespace", &self.namespace)?;
         with_metadata(request, "x-pods-api-labels", "label selector", &self.labels)
     }
 }

@@ -1,9 +1,14 @@
 //! Pods as an agent gets them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use prost::Message as _;
+
 use crate::Pod;
+use crate::entry::statuses;
+use crate::k8s::io::api::core::v1;
 
 static NONE: BTreeMap<String, String> = BTreeMap::new();
 
@@ -52,13 +57,20 @@ pub trait PodExt: sealed::Sealed {
     fn annotations(&self) -> &BTreeMap<String, String>;
 
     /// The kind and the name of what runs the pod, such as `Deployment` and `web`. A pod without a
-    /// controller, and a static pod, is its own workload. Needs the fields `metadata.ownerReferences` and
-    /// `metadata.labels`.
+    /// controller, and a static pod, is its own workload. Needs `metadata.ownerReferences` and
+    /// `metadata.labels`, which a cache adds to its mask.
     ///
     /// It asks no server, but follows the names that controllers give, also those of Argo Rollouts and
     /// OpenShift. So it takes every Job whose name ends with eight digits that could be a recent time for one
     /// of a CronJob.
     fn workload(&self) -> (&str, &str);
+
+    /// The container with this name in the spec. Also finds init containers, which include sidecars, and
+    /// ephemeral containers. An ephemeral container has a type of its own, so the result is then a copy.
+    fn container_spec(&self, name: &str) -> Option<Cow<'_, v1::Container>>;
+
+    /// Like [`container_spec`](Self::container_spec), for the status of the container.
+    fn container_status(&self, name: &str) -> Option<&v1::ContainerStatus>;
 
     /// Converts the pod to the JSON of the Kubernetes API. Needs the feature `json`.
     ///
@@ -125,10 +137,41 @@ impl PodExt for Pod {
         }
     }
 
+    fn container_spec(&self, name: &str) -> Option<Cow<'_, v1::Container>> {
+        if let Some(container) = lasting_container(self, name) {
+            return Some(Cow::Borrowed(container));
+        }
+        // Kubernetes gives both types the same fields and numbers.
+        let encoded = ephemeral_container(self, name)?.encode_to_vec();
+        v1::Container::decode(&*encoded).ok().map(Cow::Owned)
+    }
+
+    fn container_status(&self, name: &str) -> Option<&v1::ContainerStatus> {
+        statuses(self).find(|status| status.name() == name)
+    }
+
     #[cfg(feature = "json")]
     fn to_json(&self) -> serde_json::Value {
         crate::json::pod_to_json(self)
     }
+}
+
+/// The image that the spec has for the container with this name.
+pub(crate) fn image_in_spec<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
+    match lasting_container(pod, name) {
+        Some(container) => container.image.as_deref(),
+        None => ephemeral_container(pod, name)?.image.as_deref(),
+    }
+}
+
+fn lasting_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a v1::Container> {
+    let spec = pod.spec.as_ref()?;
+    spec.containers.iter().chain(&spec.init_containers).find(|it| it.name.as_deref() == Some(name))
+}
+
+fn ephemeral_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a v1::EphemeralContainerCommon> {
+    let containers = pod.spec.as_ref()?.ephemeral_containers.iter();
+    containers.flat_map(|it| &it.ephemeral_container_common).find(|it| it.name.as_deref() == Some(name))
 }
 
 /// Other crates cannot implement [`PodExt`], so it can get more methods.

@@ -3,6 +3,8 @@
 //! In a pod, a hidden field looks like an empty one. So the cache reads the text of its rule, which every
 //! release of pods-api returns from `WhoAmI`.
 
+use crate::mask;
+
 /// An index of a [`Cache`](crate::Cache) that needs more fields than the UID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -38,9 +40,13 @@ impl Index {
 /// The fields that the cache needs and may not see.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HiddenFields {
+    /// All of them.
+    pub(crate) paths: Vec<String>,
     by_index: [Vec<&'static str>; Index::ALL.len()],
     /// Whether a terminating pod looks like any other.
     pub(crate) has_deletion_timestamp: bool,
+    /// Whether each run of a container looks like the first.
+    pub(crate) has_restart_counts: bool,
 }
 
 impl HiddenFields {
@@ -51,7 +57,11 @@ impl HiddenFields {
         let paths = rest.split([',', '+']).take_while(|path| !path.contains('='));
         let prefixes: Vec<_> = paths.map(|path| format!("{}.", path.trim()).replace("*.", "")).collect();
         let is_hidden = |field: &&str| !prefixes.iter().any(|prefix| format!("{field}.").starts_with(prefix));
+        let needed = mask::IDENTITY.into_iter().map(str::to_owned).chain(mask::cache_fields());
+        let paths: Vec<_> = needed.filter(|path| is_hidden(&path.as_str())).collect();
         Self {
+            has_restart_counts: paths.iter().any(|path| path.ends_with(".restartCount")),
+            paths,
             by_index: Index::ALL.map(|index| index.fields().iter().copied().filter(is_hidden).collect()),
             has_deletion_timestamp: is_hidden(&"metadata.deletionTimestamp"),
         }

@@ -1,18 +1,31 @@
 //! The pods of a cache and their indexes. No I/O and no locks.
 
+mod logs;
+
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::entry::{Entry, RETENTION, without_scheme};
+use crate::metadata::MetadataStore;
 use crate::rule::HiddenFields;
-use crate::{Change, Error, Index, Match, Pod, PodExt as _};
+use crate::{Change, Error, Index, Match, Options, Pod, PodExt as _};
 
-/// If more pods are deleted within [`RETENTION`], the oldest are evicted early.
-const MAX_DELETED: usize = 4096;
+/// How long deleted pods are found. If more pods are deleted within that time, the oldest are evicted early.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Retention {
+    pub(crate) time: Duration,
+    pub(crate) pods: usize,
+}
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self { time: RETENTION, pods: 4096 }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Store {
@@ -23,13 +36,19 @@ pub(crate) struct Store {
     addresses: Entries<IpAddr>,
     /// The deleted pods, oldest first. They are still in the indexes, unless their UID has come back.
     deleted: VecDeque<Arc<Entry>>,
+    retention: Retention,
     hidden: HiddenFields,
+    pub(crate) metadata: MetadataStore,
 }
 
 /// The entries of each key, oldest first.
 type Entries<K> = HashMap<K, Vec<Arc<Entry>>>;
 
 impl Store {
+    pub(crate) fn new(options: &Options) -> Self {
+        Self { retention: options.retention, metadata: MetadataStore::new(options), ..Self::default() }
+    }
+
     /// Makes these the pods of the node.
     pub(crate) fn replace(&mut self, pods: Vec<Arc<Pod>>, now: Instant) -> Vec<Change> {
         let listed: HashSet<_> = pods.iter().map(|pod| pod.uid()).collect();
@@ -41,7 +60,7 @@ impl Store {
     }
 
     pub(crate) fn put(&mut self, pod: Arc<Pod>, now: Instant) -> Option<Change> {
-        self.evict(MAX_DELETED, now);
+        self.evict(self.retention.pods, now);
         let old = self.uids.get(pod.uid());
         let change = match old.filter(|old| !old.is_deleted()) {
             Some(old) if old.pod == pod => return None,
@@ -61,7 +80,7 @@ impl Store {
         entry.deleted_at.set(now).ok()?;
         let change = Change::Deleted(entry.pod.clone());
         self.deleted.push_back(entry.clone());
-        self.evict(MAX_DELETED, now);
+        self.evict(self.retention.pods, now);
         Some(change)
     }
 
@@ -88,9 +107,8 @@ impl Store {
     fn evict(&mut self, max_deleted: usize, now: Instant) {
         loop {
             let is_full = self.deleted.len() > max_deleted;
-            let Some(entry) = self.deleted.pop_front_if(|entry| is_full || entry.is_expired(now)) else {
-                return;
-            };
+            let is_over = |entry: &mut Arc<Entry>| is_full || entry.is_expired(self.retention.time, now);
+            let Some(entry) = self.deleted.pop_front_if(is_over) else { return };
             if self.uids.get(entry.pod.uid()).is_some_and(|current| Arc::ptr_eq(current, &entry)) {
                 self.uids.remove(entry.pod.uid());
                 self.set_indexed(&entry, false);
@@ -99,6 +117,7 @@ impl Store {
     }
 
     fn set_indexed(&mut self, entry: &Arc<Entry>, is_present: bool) {
+        self.metadata.count_pod(entry.pod.namespace(), is_present);
         set(&mut self.names, entry.pod.name().to_owned(), entry, is_present);
         for container in &entry.containers {
             set(&mut self.containers, container.id.clone(), entry, is_present);
@@ -117,13 +136,13 @@ impl Store {
         Some(self.entry(uid, now)?.to_match())
     }
 
-    pub(crate) fn entry(&self, uid: &str, now: Instant) -> Option<&Entry> {
-        self.uids.get(uid).map(Arc::as_ref).filter(|entry| !entry.is_expired(now))
+    fn entry(&self, uid: &str, now: Instant) -> Option<&Entry> {
+        self.uids.get(uid).map(Arc::as_ref).filter(|entry| !entry.is_expired(self.retention.time, now))
     }
 
     pub(crate) fn by_name(&self, namespace: &str, name: &str, now: Instant) -> Option<Match> {
         self.require(Index::Name)?;
-        let entries = || find(&self.names, name, now).filter(|entry| entry.pod.namespace() == namespace);
+        let entries = || self.find(&self.names, name, now).filter(|entry| entry.pod.namespace() == namespace);
         if self.hidden.has_deletion_timestamp && entries().filter(|entry| !entry.is_deleted()).count() > 1 {
             return None;
         }
@@ -133,7 +152,7 @@ impl Store {
     pub(crate) fn by_container_id(&self, id: &str, now: Instant) -> Option<Match> {
         self.require(Index::ContainerId)?;
         let id = without_scheme(id);
-        let entry = find(&self.containers, id, now).max_by_key(|entry| entry.rank())?;
+        let entry = self.find(&self.containers, id, now).max_by_key(|entry| entry.rank())?;
         let container = entry.containers.iter().find(|container| *container.id == *id)?.clone();
         let container_name = Some(container.name).filter(|name| !name.is_empty());
         Some(Match { container_id: Some(container.id), container_name, ..entry.to_match() })
@@ -142,7 +161,7 @@ impl Store {
     pub(crate) fn by_ip(&self, ip: IpAddr, now: Instant) -> Option<Match> {
         self.require(Index::Ip)?;
         let ip = ip.to_canonical();
-        let entries = || find(&self.addresses, &ip, now);
+        let entries = || self.find(&self.addresses, &ip, now);
         let owners = || entries().filter(|entry| entry.released_for(now).is_none());
         if let Some(owner) = owners().max_by_key(|entry| entry.rank()) {
             return (owners().filter(|entry| entry.rank() == owner.rank()).count() == 1)
@@ -150,6 +169,19 @@ impl Store {
         }
         let last = entries().rev().min_by_key(|entry| entry.released_for(now))?;
         (last.released_for(now)? <= RETENTION).then(|| Match { is_address_released: true, ..last.to_match() })
+    }
+
+    fn find<'a, K, Q>(
+        &self,
+        index: &'a Entries<K>,
+        key: &Q,
+        now: Instant,
+    ) -> impl DoubleEndedIterator<Item = &'a Arc<Entry>>
+    where
+        K: Hash + Eq + Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        index.get(key).into_iter().flatten().filter(move |entry| !entry.is_expired(self.retention.time, now))
     }
 }
 
@@ -162,18 +194,6 @@ fn set<K: Hash + Eq>(index: &mut Entries<K>, key: K, entry: &Arc<Entry>, is_pres
     if !entries.is_empty() {
         index.insert(key, entries);
     }
-}
-
-fn find<'a, K, Q>(
-    index: &'a Entries<K>,
-    key: &Q,
-    now: Instant,
-) -> impl DoubleEndedIterator<Item = &'a Arc<Entry>>
-where
-    K: Hash + Eq + Borrow<Q>,
-    Q: Hash + Eq + ?Sized,
-{
-    index.get(key).into_iter().flatten().filter(move |entry| !entry.is_expired(now))
 }
 
 #[cfg(test)]

@@ -11,10 +11,10 @@ use crate::changes::ChangeQueue;
 use crate::kubelet::is_static;
 use crate::rule::HiddenFields;
 use crate::store::Store;
-use crate::{Change, Error, Event, Index, Pod, PodExt as _, Watch};
+use crate::{Change, Error, Event, Index, Options, Pod, PodExt as _, Watch};
 
 /// The writer changes the store and fills the queues in one step. Each reader empties its queue.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SharedState(RwLock<CacheState>);
 
 #[derive(Debug, Default)]
@@ -33,6 +33,10 @@ pub(crate) struct CacheWriter {
 }
 
 impl SharedState {
+    pub(crate) fn new(options: &Options) -> Self {
+        Self(RwLock::new(CacheState { store: Store::new(options), ..CacheState::default() }))
+    }
+
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, CacheState> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -70,16 +74,22 @@ impl CacheWriter {
 
     /// Replaces all pods, which makes the cache current.
     pub(crate) fn sync(&self, pods: Vec<Arc<Pod>>, hidden: &HiddenFields) {
-        let mut unusable = Vec::new();
+        let mut has_new_rule = false;
         self.apply(|store| {
             let changes = store.replace(pods, Instant::now());
-            if store.set_hidden(hidden) {
-                unusable.extend(Index::ALL.into_iter().filter_map(|index| store.check_index(index).err()));
-            }
+            has_new_rule = store.set_hidden(hidden);
             changes
         });
-        for error in unusable {
-            tracing::warn!(%error, "an index of the cache of pods finds nothing");
+        if has_new_rule && !hidden.paths.is_empty() {
+            tracing::warn!(
+                fields = hidden.paths.join("+"),
+                "the access rule hides fields that the cache of pods needs, so its results can be incomplete; \
+                 add them to the fields of the rule"
+            );
+            let checks = Index::ALL.map(|index| self.state.read().store.check_index(index));
+            for error in checks.into_iter().filter_map(Result::err) {
+                tracing::warn!(%error, "an index of the cache of pods finds nothing");
+            }
         }
         self.set_problem(None);
     }

@@ -241,7 +241,7 @@ fn convert(found: Match) -> ContainerMatch {
             ..Container::default()
         })
     });
-    ContainerMatch { pod: found.pod, container, is_removed: found.is_deleted, replaced_image: None }
+    ContainerMatch { pod: found.pod, container, is_removed: found.is_deleted }
 }
 
 fn lock(questions: &Mutex<Questions>) -> MutexGuard<'_, Questions> {

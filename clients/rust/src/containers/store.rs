@@ -8,10 +8,8 @@ use tokio::time::Instant;
 
 use super::changes::ContainerQueue;
 use crate::Container;
-use crate::entry::RETENTION;
+use crate::entry::{RETENTION, SHORT_ID};
 
-/// Tools print at least this many digits of a container's ID.
-const SHORT_ID: usize = 12;
 /// If more containers and cgroups end within [`RETENTION`], the oldest are evicted early.
 const MAX_ENDED: usize = 32_768;
 

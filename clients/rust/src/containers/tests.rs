@@ -56,68 +56,12 @@ fn pod_has_its_containers_and_each_its_image() {
     let containers = containers.map(|(id, pod, name)| container(id, pod, name, [0; 3]));
     let (cache, writer) = fake::container_cache(fake::cache([pod]).0, containers);
     writer.remove("3");
+    writer.put(Container { image: "a:0".into(), ..container("5", "web", "a", [0; 3]) });
     let found: Vec<_> = cache.containers_of("web").iter().filter_map(|it| cache.by_id(&it.id)).collect();
-    assert_eq!(found.iter().map(ContainerMatch::image).collect::<Vec<_>>(), [None, Some("a:1"), Some("b:1")]);
-}
-
-/// A pod whose container `a` has these images in the spec and in the status. Like containerd, the status has
-/// a digest only in the image ID.
-fn pod_with_image(id: &str, wanted: &str, reported: &str) -> Pod {
-    let mut pod = PodBuilder::new("shop", "web").uid("web").container("a", id).build();
-    pod.metadata.as_mut().unwrap().generation = Some(2);
-    pod.spec.get_or_insert_default().containers =
-        vec![v1::Container { name: Some("a".into()), image: Some(wanted.into()), ..Default::default() }];
-    let status = &mut pod.status.as_mut().unwrap().container_statuses[0];
-    status.image = reported.split('@').next().map(Into::into);
-    status.image_id = Some(reported.into());
-    pod
-}
-
-/// The images of the containers `1` and `2` after these states of their pod.
-fn images_after(states: &[&Pod]) -> [String; 2] {
-    let (pods, writer) = fake::cache([]);
-    for &pod in states {
-        writer.put(pod.clone());
-    }
-    let (cache, _writer) =
-        fake::container_cache(pods, ["1", "2"].map(|id| container(id, "web", "a", [0; 3])));
-    ["1", "2"].map(|id| cache.by_id(id).unwrap().image().unwrap().to_owned())
-}
-
-#[test]
-fn each_container_has_its_image_in_any_order_of_spec_and_status() {
-    for [old, old_status, next, next_status] in [
-        ["a", "docker.io/library/a:latest", "docker.io/a:2", "docker.io/library/a:2"],
-        ["blue/a:1", "docker.io/blue/a:1", "green/a:1", "docker.io/green/a:1"],
-        ["r.io/a@sha256:11", "r.io/a@sha256:11", "r.io/a@sha256:22", "r.io/a@sha256:22"],
-        ["r.io/a:1@sha256:11", "r.io/a:1@sha256:11", "r.io/a:1@sha256:22", "r.io/a:1@sha256:22"],
-        ["r.io/a:1", "r.io/a:1", "r.io/a:stable", "r.io/a:2"],
-    ] {
-        let before = pod_with_image("1", old, old_status);
-        let only_spec = pod_with_image("1", next, old_status);
-        let only_status = pod_with_image("2", old, next_status);
-        let after = pod_with_image("2", next, next_status);
-        assert_eq!(images_after(&[&before, &only_spec]), [old, next]);
-        assert_eq!(images_after(&[&before, &only_spec, &after]), [old, next]);
-        assert_eq!(images_after(&[&before, &after]), [old, next]);
-        assert_eq!(images_after(&[&before, &only_status, &after])[1], next);
-    }
-}
-
-#[test]
-fn container_keeps_its_image_when_the_spec_changes_back() {
-    let states = [("1", "a:1", "a:1"), ("2", "a:2", "a:2"), ("2", "a:1", "a:2")];
-    let states = states.map(|(id, wanted, reported)| pod_with_image(id, wanted, reported));
-    assert_eq!(images_after(&states.each_ref()), ["a:1", "a:2"]);
-}
-
-#[test]
-fn another_name_in_the_status_is_no_change_of_the_image() {
-    for reported in ["r.io/a:stable", "r.io/b:1", "sha256:11", ""] {
-        let [first, second] = ["1", "2"].map(|id| pod_with_image(id, "r.io/a:1", reported));
-        assert_eq!(images_after(&[&first])[0], "r.io/a:1");
-        assert_eq!(images_after(&[&first, &second])[0], "r.io/a:1");
-    }
+    assert_eq!(
+        found.iter().map(ContainerMatch::image).collect::<Vec<_>>(),
+        [None, Some("a:1"), Some("b:1"), Some("a:0")]
+    );
 }
 
 /// The model reuses five inodes at once, and loses the events while it is disconnected.

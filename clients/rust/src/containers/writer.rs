@@ -3,19 +3,17 @@
 use std::convert::Infallible;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use backon::BackoffBuilder as _;
 use pods_api_proto::podsapi::v1::WatchContainersRequest;
 use pods_api_proto::podsapi::v1::container_event::Type;
 use pods_api_proto::podsapi::v1::containers_client::ContainersClient;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tonic::metadata::MetadataValue;
-use tonic::{Code, Request, Status};
+use tonic::Status;
 
 use super::store::{ContainerStore, StoredContainer};
 use crate::connector::{Connector, Purpose};
-use crate::watch::{LONGEST_RETRY, RETRIES, RETRY_AFTER_REFUSAL, configure};
-use crate::{Container, Error, Options};
+use crate::watch::configure;
+use crate::{Container, Error, Options, stream_call};
 
 #[derive(Debug, Clone)]
 pub(crate) struct StoreWriter {
@@ -44,31 +42,20 @@ impl StoreWriter {
 
     pub(super) async fn follow(&self, options: &Options) {
         let connector = Connector::new(options, Purpose::Calls);
-        let mut retries = RETRIES.build();
-        loop {
-            let start = Instant::now();
-            let error = match self.call(&connector).await {
-                Err(Error::Call(status)) if status.code() == Code::Unimplemented => Error::NoContainers,
-                Err(error) => error,
-            };
-            if start.elapsed() > LONGEST_RETRY {
-                retries = RETRIES.build();
-            }
+        let failed = |error: Error| {
             // The first failure can be an orderly upgrade of the server.
             let last = self.problem.send_replace(Some(error.clone()));
             if last.is_some_and(|last| last.to_string() != error.to_string()) {
                 tracing::warn!(%error, "the cache of containers is stale");
             }
-            tokio::time::sleep(retries.next().filter(|_| !error.is_refusal()).unwrap_or(RETRY_AFTER_REFUSAL))
-                .await;
-        }
+        };
+        stream_call::repeat(|| self.call(&connector), Error::NoContainers, failed).await;
     }
 
     /// Follows one call on a new connection to its end.
     async fn call(&self, connector: &Connector) -> Result<Infallible, Error> {
         let mut client = ContainersClient::new(connector.connect(configure).await?.0);
-        let mut request = Request::new(WatchContainersRequest::default());
-        request.metadata_mut().insert("x-pods-api-slow", MetadataValue::from_static("coalesce"));
+        let request = stream_call::request(WatchContainersRequest::default());
         let mut events = client.watch(request).await.map_err(Error::Call)?.into_inner();
         let mut initial = Some(Vec::new());
         while let Some(event) = events.message().await.map_err(Error::Call)? {

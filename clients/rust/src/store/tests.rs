@@ -148,3 +148,71 @@ fn pod_without_its_sandbox_does_not_compete_for_its_address() {
     writer.put(next.clone());
     assert_eq!(pods.by_ip(ip), Some(Match::new(next)));
 }
+
+#[test]
+fn options_say_how_long_and_how_many_deleted_pods_are_found() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let (mut store, start) =
+        (Store::new(&Options::default().keep_deleted(HOUR).max_deleted(2)), Instant::now());
+    for uid in ["a", "b", "c"] {
+        store.put(pod(uid).into(), start);
+        store.remove(uid, start);
+    }
+    let reads = |now| {
+        [store.by_uid("a", now), store.by_container_id("c-b", now), store.by_ip(ADDRESS.into(), now)]
+            .map(show)
+    };
+    assert_eq!(
+        reads(start + HOUR),
+        ["none", "b main deleted", "none"],
+        "another pod can have the address by now"
+    );
+    assert_eq!(reads(start + HOUR + Duration::from_secs(1)), ["none"; 3]);
+}
+
+#[test]
+fn namespace_stays_as_long_as_one_of_its_pods() {
+    use pods_api_proto::podsapi::v1::{ObjectKind, ObjectMetadata};
+
+    let (mut store, start) = (Store::new(&Options::default().with_namespaces()), Instant::now());
+    store.put(pod("a").into(), start);
+    store.metadata.put(ObjectKind::Namespace, ObjectMetadata { name: "shop".into(), ..Default::default() });
+    store.metadata.remove(ObjectKind::Namespace, "shop");
+    store.put(terminating("a").into(), start);
+    store.remove("a", start);
+    for (seconds, is_known) in [(60, true), (61, false)] {
+        let other = crate::fake::PodBuilder::new("other", &seconds.to_string()).build();
+        store.put(other.into(), start + Duration::from_secs(seconds));
+        assert_eq!(store.metadata.namespace("shop").is_ok(), is_known);
+    }
+}
+
+#[test]
+fn status_shows_the_runs_of_its_two_ids() {
+    let runs = |rule: &str, states: &[(&str, &str, i32)]| {
+        let (mut store, now) = (Store::default(), Instant::now());
+        store.set_hidden(&HiddenFields::of_rule(rule));
+        for (id, last, restarts) in states {
+            let mut pod = pod("a");
+            let status = &mut pod.status.get_or_insert_default().container_statuses[0];
+            (status.container_id, status.restart_count) = (Some((*id).into()), Some(*restarts));
+            status.last_state.get_or_insert_default().terminated.get_or_insert_default().container_id =
+                Some((*last).into());
+            store.put(pod.into(), now);
+        }
+        [0, 1, 2].map(|run| {
+            let path = format!("shop_web_a/main/{run}.log");
+            let found = store.by_log_path(crate::LogPath::parse(&path).unwrap(), now).unwrap();
+            found.container_id.as_deref().unwrap_or_default().to_owned()
+        })
+    };
+    assert_eq!(runs("", &[("c", "b", 2)]), ["", "b", "c"]);
+    assert_eq!(runs("", &[("b", "b", 1)]), ["", "b", ""], "the container waits for its next run");
+    // The kubelet has lost the container, and may have counted a restart for that.
+    assert_eq!(runs("", &[("", "b", 2)]), ["", "", ""]);
+    assert_eq!(runs("", &[("b", "", 1), ("b", "", 2)]), ["", "b", ""]);
+    assert_eq!(
+        runs("uid=0,fields=metadata+status.containerStatuses.containerID", &[("c", "", 0)]),
+        ["", "", ""]
+    );
+}

@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "test code that clippy takes for the product's")]
 
+mod log_paths;
 mod memory;
+mod metadata;
 mod server;
 
 use std::time::Duration;
@@ -50,8 +52,7 @@ async fn cache_resumes_or_replaces_its_pods_at_once() {
     let mut changes = cache.changes();
     server.reject(Status::failed_precondition("not ready")).await;
     let call = server.accept("0").await;
-    // The two paths of the conditions are left out of a full mask.
-    assert_eq!(call.mask.as_ref().unwrap().matches(',').count(), 64 - 45 + 2);
+    assert!(call.mask.as_ref().unwrap().contains(",metadata.ownerReferences,"));
     let undecodable = WatchPodsEvent { r#type: Added.into(), pod: "no pod".into(), revision: 0 };
     call.events.send(Ok(undecodable)).await.unwrap();
     call.sync(&[pod("a", "a1"), pod("b", "b1")], 5).await;

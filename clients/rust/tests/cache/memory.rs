@@ -36,6 +36,14 @@ unsafe impl GlobalAlloc for Metered {
     }
 }
 
+/// Returns the result of a read, which must allocate nothing.
+pub(crate) fn without_allocation<T>(read: impl FnOnce() -> T) -> T {
+    let before = ALLOCATED_BYTES.get();
+    let result = read();
+    assert_eq!(ALLOCATED_BYTES.get(), before);
+    result
+}
+
 #[tokio::test]
 async fn memory_is_flat_over_a_hundred_thousand_pods_and_reads_allocate_nothing() {
     let mut server = FakeServer::start();
@@ -61,8 +69,9 @@ async fn memory_is_flat_over_a_hundred_thousand_pods_and_reads_allocate_nothing(
     // A hash table can double once, when its deleted slots have filled it.
     assert!(heap[1] < heap[0] + heap[0] / 10, "{heap:?}");
 
-    let (id, ip, before) = ("99999", Ipv4Addr::from_bits(99_999).into(), ALLOCATED_BYTES.get());
-    let found = [cache.by_container_id(id), cache.by_ip(ip), cache.by_name("", id), cache.by_uid(id)];
-    assert_eq!(ALLOCATED_BYTES.get(), before);
+    let (id, ip) = ("99999", Ipv4Addr::from_bits(99_999).into());
+    let found = without_allocation(|| {
+        [cache.by_container_id(id), cache.by_ip(ip), cache.by_name("", id), cache.by_uid(id)]
+    });
     assert!(found.iter().all(Option::is_some), "{found:?}");
 }

@@ -1,6 +1,8 @@
 //! A server whose watches the test answers.
 
 use pods_api_client::{Options, Pod};
+use pods_api_proto::podsapi::v1::metadata_server::{Metadata, MetadataServer};
+use pods_api_proto::podsapi::v1::{MetadataEvent, WatchMetadataRequest};
 use pods_api_proto::v1alpha1::pods_server::{Pods, PodsServer};
 use pods_api_proto::v1alpha1::{self as api, EventType, WatchPodsEvent};
 use prost::Message as _;
@@ -13,10 +15,13 @@ use tonic::{Request, Response, Status};
 type Answer<T> = Result<Response<T>, Status>;
 type Events = ReceiverStream<Result<WatchPodsEvent, Status>>;
 type Unanswered = (Request<api::WatchPodsRequest>, oneshot::Sender<Answer<Events>>);
+/// The request of a watch of the metadata, and the sender of its events.
+pub(crate) type MetadataCall = (Request<WatchMetadataRequest>, mpsc::Sender<Result<MetadataEvent, Status>>);
 
 pub(crate) struct FakeServer {
     pub(crate) directory: TempDir,
     pub(crate) is_kubelet: bool,
+    pub(crate) metadata_calls: mpsc::Receiver<MetadataCall>,
     calls: mpsc::Receiver<Unanswered>,
 }
 
@@ -28,13 +33,17 @@ pub(crate) struct FakeCall {
 
 struct Service(mpsc::Sender<Unanswered>);
 
+struct MetadataService(mpsc::Sender<MetadataCall>);
+
 impl FakeServer {
     pub(crate) fn start() -> Self {
         let (directory, (sender, calls)) = (tempfile::tempdir().unwrap(), mpsc::channel(1));
         let incoming = UnixListenerStream::new(UnixListener::bind(directory.path().join("socket")).unwrap());
         let server = tonic::transport::Server::builder().add_service(PodsServer::new(Service(sender)));
+        let (sender, metadata_calls) = mpsc::channel(1);
+        let server = server.add_service(MetadataServer::new(MetadataService(sender)));
         tokio::spawn(server.serve_with_incoming(incoming));
-        Self { directory, is_kubelet: false, calls }
+        Self { directory, is_kubelet: false, metadata_calls, calls }
     }
 
     pub(crate) fn options(&self) -> Options {
@@ -90,5 +99,16 @@ impl Pods for Service {
 
     async fn get_pod(&self, _: Request<api::GetPodRequest>) -> Answer<api::GetPodResponse> {
         Err(Status::unimplemented("a cache only watches"))
+    }
+}
+
+#[tonic::async_trait]
+impl Metadata for MetadataService {
+    type WatchStream = ReceiverStream<Result<MetadataEvent, Status>>;
+
+    async fn watch(&self, request: Request<WatchMetadataRequest>) -> Answer<Self::WatchStream> {
+        let (events, receiver) = mpsc::channel(64);
+        self.0.send((request, events)).await.unwrap();
+        Ok(Response::new(ReceiverStream::new(receiver)))
     }
 }

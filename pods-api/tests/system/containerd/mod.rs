@@ -1,6 +1,7 @@
 //! The server with a real containerd, and a watch that records its events.
 
 mod away;
+mod images;
 mod kernel_exits;
 mod lifecycle;
 mod starts;

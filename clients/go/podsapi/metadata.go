@@ -1,0 +1,128 @@
+package podsapi
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// ErrNotKnown means that the cache does not have a namespace, the Node or the cluster's UID. The error that wraps it has
+// the reason. An object that is not known can have any labels, so do not treat it as one without labels.
+var ErrNotKnown = errors.New("not known")
+
+// An Object has the metadata of a namespace or of the Node. All readers of a cache share it, so do not change it.
+type Object struct {
+	_                   struct{}
+	Name                string
+	UID                 types.UID
+	Labels, Annotations map[string]string
+}
+
+// A MetadataHandler receives the changes of the namespaces, the Node and the cluster's UID. Each function can be nil.
+// They may read the cache, which can be ahead of them.
+type MetadataHandler struct {
+	_ struct{}
+	// OnNamespace gets a namespace that is new to the handler or has changed, or nil if it is no longer known.
+	OnNamespace func(name string, namespace *Object)
+	// OnNode is like OnNamespace, for the Node.
+	OnNode func(node *Object)
+	// OnClusterUID gets the cluster's UID, or "" if it is no longer known.
+	OnClusterUID func(uid types.UID)
+}
+
+// Namespace returns the namespace of one of the cache's pods. It needs [Options.Namespaces]. The error wraps
+// [ErrNotKnown].
+//
+// A namespace stays as long as the cache has one of its pods, also a deleted one. The first pod of a namespace can
+// arrive a moment before it.
+func (c *Cache) Namespace(name string) (*Object, error) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	if namespace := c.store.objects.namespaces[name]; namespace != nil {
+		return namespace, nil
+	}
+	return nil, c.store.objects.kinds[kindNamespace].notKnown
+}
+
+// Node returns the Node on which the agent runs. It needs [Options.Node]. The error wraps [ErrNotKnown].
+func (c *Cache) Node() (*Object, error) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	if node := c.store.objects.node; node != nil {
+		return node, nil
+	}
+	return nil, c.store.objects.kinds[kindNode].notKnown
+}
+
+// ClusterUID returns the UID of the namespace kube-system, which identifies the cluster. It needs [Options.Namespaces].
+// The error wraps [ErrNotKnown].
+func (c *Cache) ClusterUID() (types.UID, error) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	if uid := c.store.objects.clusterUID; uid != "" {
+		return uid, nil
+	}
+	return "", c.store.objects.kinds[kindNamespace].notKnown
+}
+
+// MetadataStale returns nil while the namespaces and the Node follow the API server, as far as the options ask for
+// them. Otherwise, it returns why they can be outdated, or are not known.
+func (c *Cache) MetadataStale() error {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.objects.problem()
+}
+
+// HandleMetadata calls the handler for the cluster's UID, the Node and each namespace, and then for each change, all in
+// the calling goroutine. A slow handler skips states that are over. It returns only when ctx has ended.
+func (c *Cache) HandleMetadata(ctx context.Context, handler MetadataHandler) error {
+	var known objects
+	for ctx.Err() == nil {
+		c.mutex.RLock()
+		current, changed := c.store.objects.objects, c.store.objects.changed
+		current.namespaces = maps.Clone(current.namespaces)
+		c.mutex.RUnlock()
+
+		handler.call(known, current)
+		known = current
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+// call reports the differences between two states.
+func (h MetadataHandler) call(known, current objects) {
+	if h.OnClusterUID != nil && known.clusterUID != current.clusterUID {
+		h.OnClusterUID(current.clusterUID)
+	}
+	if h.OnNode != nil && known.node != current.node {
+		h.OnNode(current.node)
+	}
+	if h.OnNamespace == nil {
+		return
+	}
+	names := slices.AppendSeq(slices.Collect(maps.Keys(known.namespaces)), maps.Keys(current.namespaces))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if namespace := current.namespaces[name]; namespace != known.namespaces[name] {
+			h.OnNamespace(name, namespace)
+		}
+	}
+}
+
+func (o Object) clone() *Object {
+	o.Labels, o.Annotations = maps.Clone(o.Labels), maps.Clone(o.Annotations)
+	return &o
+}
+
+// equal accepts nil for other.
+func (o *Object) equal(other *Object) bool {
+	return other != nil && o.Name == other.Name && o.UID == other.UID &&
+		maps.Equal(o.Labels, other.Labels) && maps.Equal(o.Annotations, other.Annotations)
+}

@@ -1,0 +1,135 @@
+//go:build go1.26
+
+package podsapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+const stateOutdated, stateForbidden = 2, 4
+
+func (c fakeCall) sendObject(eventType, kind uint64, name, tenant string) {
+	object := textField(1, name) + textField(3, textField(1, "tenant")+textField(2, tenant))
+	c.SendMsg([]byte(integerField(1, eventType) + integerField(2, kind) + textField(3, object)))
+}
+
+func (c fakeCall) sendStatus(kind, state uint64, reason, clusterUID string) {
+	status := integerField(1, state) + textField(2, reason) + textField(3, clusterUID)
+	c.SendMsg([]byte(integerField(1, kindStatus) + integerField(2, kind) + textField(4, status)))
+}
+
+func tenant(object *Object) string {
+	if object == nil {
+		return "none"
+	}
+	return object.Labels["tenant"]
+}
+
+func handleMetadata(ctx context.Context, c *Cache) <-chan string {
+	changes := make(chan string, 16)
+	go c.HandleMetadata(ctx, MetadataHandler{
+		OnNamespace:  func(name string, namespace *Object) { changes <- name + " " + tenant(namespace) },
+		OnNode:       func(node *Object) { changes <- "node " + tenant(node) },
+		OnClusterUID: func(uid types.UID) { changes <- "cluster " + string(uid) },
+	})
+	return changes
+}
+
+func TestCacheFollowsNamespacesAndTheNodeOverALostConnection(t *testing.T) {
+	s := serve(t)
+	c := StartFilteredCache(t.Context(), Options{Socket: s.socket, Namespaces: true, Node: true}, Selector{Labels: "app"})
+	changes := handleMetadata(t.Context(), c)
+	s.accept(t, "0").sync(1, pod("a"))
+	equal(t, waitUntilHealthy(t.Context(), c.currentHealth), nil)
+	call := <-s.metadataCalls
+	equal(t, call.metadata("x-pods-api-labels"), "app")
+
+	// One kind does not wait for the other, but the first sync waits for both.
+	call.sendObject(objectUpdated, kindNode, "node-1", "all")
+	call.sendStatus(kindNode, stateCurrent, "", "")
+	equal(t, <-changes, "node all")
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	equal(t, errors.Is(c.WaitForSync(ended), errNotSent), true)
+	call.sendObject(objectUpdated, kindNamespace, "other", "b")
+	call.sendObject(objectUpdated, kindNamespace, "shop", "a")
+	call.sendStatus(kindNamespace, stateCurrent, "", "c1")
+	call.SendMsg([]byte(integerField(1, objectsSynced)))
+	equal(t, c.WaitForSync(t.Context()), nil)
+	equal(t, c.MetadataStale(), nil)
+	equal(t, fmt.Sprint(tenant(must(c.Namespace("shop"))), tenant(must(c.Node())), must(c.ClusterUID())), "aallc1")
+	equal(t, <-changes+", "+<-changes+", "+<-changes, "cluster c1, other b, shop a")
+	equal(t, testing.AllocsPerRun(100, func() { c.Namespace("shop"); c.Namespace("missing"); c.Node(); c.ClusterUID() }), 0)
+	call.sendObject(objectUpdated, kindNamespace, "shop", "a2")
+	equal(t, <-changes, "shop a2")
+
+	// The next server has lost both namespaces, and the cache has a pod in one of them.
+	call.end <- status.Error(codes.Unavailable, "stopped")
+	call = <-s.metadataCalls
+	equal(t, status.Code(c.MetadataStale()), codes.Unavailable)
+	call.sendObject(objectUpdated, kindNode, "node-1", "all")
+	call.sendStatus(kindNode, stateCurrent, "", "")
+	call.sendStatus(kindNamespace, stateOutdated, "an outage", "c1")
+	equal(t, <-changes, "other none")
+	equal(t, tenant(must(c.Namespace("shop")))+", "+c.MetadataStale().Error(), "a2, an outage")
+	call.sendObject(objectRemoved, kindNode, "node-1", "")
+	equal(t, <-changes, "node none")
+}
+
+func TestPodsWorkIfNamespacesAreNotKnown(t *testing.T) {
+	for reason, answer := range map[string]func(fakeCall){
+		"install pods-api 0.11.0": func(call fakeCall) { call.end <- status.Error(codes.Unimplemented, "unknown service") },
+		"add metadata":            func(call fakeCall) { call.end <- status.Error(codes.PermissionDenied, "add metadata") },
+		"grant list": func(call fakeCall) {
+			call.sendStatus(kindNamespace, stateForbidden, "grant list", "")
+			call.SendMsg([]byte(integerField(1, objectsSynced)))
+		},
+	} {
+		s := serve(t)
+		c := StartCache(t.Context(), Options{Socket: s.socket, Namespaces: true})
+		s.accept(t, "0").sync(1, pod("a"))
+		call := <-s.metadataCalls
+		var request []byte
+		call.RecvMsg(&request)
+		equal(t, string(request), integerField(1, kindNamespace))
+		answer(call)
+		equal(t, errors.Join(c.WaitForSync(t.Context()), c.Stale()), nil)
+		_, ofNamespace := c.Namespace("shop")
+		_, ofCluster := c.ClusterUID()
+		for _, err := range []error{ofNamespace, ofCluster} {
+			equal(t, errors.Is(err, ErrNotKnown) && strings.Contains(err.Error(), reason), true)
+		}
+		equal(t, strings.Contains(c.MetadataStale().Error(), reason), true)
+		_, err := c.Node()
+		equal(t, err.Error(), "not known: set Options.Node")
+	}
+}
+
+func TestNamespaceStaysAsLongAsOneOfItsPods(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, writer := NewFakeCache(pod("a"))
+		writer.PutNamespace(Object{Name: "shop", Labels: map[string]string{"tenant": "a"}})
+		changes := handleMetadata(t.Context(), c)
+		equal(t, <-changes, "shop a")
+		writer.Put(pod("a", runs("2")))
+		writer.Delete("a")
+		writer.DeleteNamespace("shop")
+		time.Sleep(time.Minute)
+		writer.Put(podWithUID("b"))
+		equal(t, tenant(must(c.Namespace("shop"))), "a")
+		time.Sleep(time.Second)
+		writer.Put(podWithUID("c"))
+		equal(t, <-changes, "shop none")
+		equal(t, len(c.store.objects.pods)+len(c.store.objects.removed), 1)
+	})
+}

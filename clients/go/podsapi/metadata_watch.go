@@ -1,0 +1,143 @@
+package podsapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// The values of podsapi.v1.MetadataEvent.Type.
+const (
+	objectUpdated = iota + 1
+	objectRemoved
+	kindStatus
+	objectsSynced
+)
+
+// The value of podsapi.v1.KindStatus.State while the server follows the API server.
+const stateCurrent = 1
+
+const objectsStale = "the namespaces or the Node in the cache are stale"
+
+var errNoMetadata = status.Error(codes.Unimplemented,
+	"the server is the kubelet or an older pods-api, and has no namespaces and no Node; install pods-api 0.11.0 or later")
+
+// A metadataEvent is a decoded podsapi.v1.MetadataEvent.
+type metadataEvent struct {
+	eventType, kind int
+	object          *Object
+	// The status of the kind.
+	problem    error
+	clusterUID types.UID
+}
+
+// followObjects makes one call after the other until ctx ends.
+func (c *Cache) followObjects(ctx context.Context, sockets *sockets, options Options, selector Selector, logger *slog.Logger) {
+	call := streamCall{method: "/podsapi.v1.Metadata/Watch", selector: selector, what: "the namespaces and the Node", unimplemented: errNoMetadata}
+	if options.Namespaces {
+		call.request = append(call.request, integerField(1, kindNamespace)...)
+	}
+	if options.Node {
+		call.request = append(call.request, integerField(1, kindNode)...)
+	}
+	read := func(stream grpc.ClientStream) error { return c.readObjects(stream, logger) }
+	call.repeat(ctx, sockets, read, func(err error) {
+		logStale(logger, objectsStale, c.MetadataStale(), err)
+		c.update(func(s *store) { s.objects.setProblems(err, IsRefusal(err)) })
+	})
+	c.update(func(s *store) { s.objects.setProblems(fmt.Errorf("the cache has ended: %w", ctx.Err()), true) })
+}
+
+// readObjects follows one call to its end.
+func (c *Cache) readObjects(stream grpc.ClientStream, logger *slog.Logger) error {
+	var shared sharedParts
+	// The objects of each kind, until its first status.
+	initial := map[int]map[string]*Object{kindNamespace: {}, kindNode: {}}
+	for {
+		var message []byte
+		if err := stream.RecvMsg(&message); err != nil {
+			return err
+		}
+		event, err := decodeMetadataEvent(message)
+		if err != nil {
+			return err
+		}
+		shared.inKeys(event.object.Labels)
+		shared.inKeys(event.object.Annotations)
+		listed, isInitial := initial[event.kind]
+		switch {
+		case event.eventType == objectsSynced:
+			c.update(func(s *store) { s.objects.firstAnswer.set(nil, false) })
+		case event.kind != kindNamespace && event.kind != kindNode:
+		case event.eventType == objectUpdated && isInitial:
+			listed[event.object.Name] = event.object
+		case event.eventType == objectRemoved && isInitial:
+			delete(listed, event.object.Name)
+		case event.eventType == objectUpdated:
+			c.update(func(s *store) { s.objects.put(event.kind, event.object) })
+		case event.eventType == objectRemoved:
+			c.update(func(s *store) { s.objects.remove(event.kind, event.object.Name) })
+		case event.eventType == kindStatus:
+			if event.problem != nil {
+				logger.Warn(objectsStale, "error", event.problem)
+			}
+			c.update(func(s *store) {
+				if isInitial {
+					s.objects.replace(event.kind, listed)
+				}
+				if event.kind == kindNamespace {
+					s.objects.setClusterUID(event.clusterUID)
+				}
+				s.objects.setProblem(event.kind, event.problem)
+			})
+			delete(initial, event.kind)
+		}
+	}
+}
+
+func (c *Cache) firstAnswer() health {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.objects.firstAnswer
+}
+
+func decodeMetadataEvent(message []byte) (event metadataEvent, err error) {
+	var object, kindState []byte
+	var labels, annotations [][]byte
+	var state int
+	var reason string
+	o := &Object{Labels: map[string]string{}, Annotations: map[string]string{}}
+	if err := (fields{1: &event.eventType, 2: &event.kind, 3: &object, 4: &kindState}).decode(message); err != nil {
+		return event, err
+	}
+	if err := (fields{1: &o.Name, 2: (*string)(&o.UID), 3: &labels, 4: &annotations}).decode(object); err != nil {
+		return event, err
+	}
+	if err := (fields{1: &state, 2: &reason, 3: (*string)(&event.clusterUID)}).decode(kindState); err != nil {
+		return event, err
+	}
+	event.object = o
+	if event.eventType == kindStatus && state != stateCurrent {
+		event.problem = errors.New(reason)
+	}
+	return event, errors.Join(decodeMap(labels, o.Labels), decodeMap(annotations, o.Annotations))
+}
+
+func decodeMap(entries [][]byte, into map[string]string) error {
+	var key, value string
+	entryFields := fields{1: &key, 2: &value}
+	for _, entry := range entries {
+		key, value = "", ""
+		if err := entryFields.decode(entry); err != nil {
+			return err
+		}
+		into[key] = value
+	}
+	return nil
+}
