@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use pods_api_client::{Cache, LogPath, Match, Options, PodExt as _};
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
@@ -13,8 +14,8 @@ use pods_api_proto::podsapi::v1::{LookupRequest, LookupResponse};
 use prost::Message as _;
 use serde_json::Value;
 use tokio::time::Instant;
-use tonic::Code;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 use super::ServerAddress;
 use super::arguments::parse_duration;
@@ -26,11 +27,12 @@ use super::container_stream::ContainerFeed;
 use super::containers::short_id;
 use super::error::ClientError;
 use super::linux_namespace::LinuxNamespace;
-use super::lookup_key::{KeyArguments, container_of_path, other_meaning};
+use super::lookup_key::{KeyArguments, container_of_path, log_path, other_meaning};
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
 use super::pods::{ShownPod, full_name, note_hidden_namespaces, own_grant, pods_named};
 use super::status::note_failing_sources;
 use crate::columns::{HIDDEN, NONE, Shown};
+use crate::config::DEFAULT_SOCKET;
 use crate::wire::{Mask, without_scheme};
 
 /// The longest time for which a server waits in one call.
@@ -38,6 +40,9 @@ const MAX_CALL_WAIT: Duration = Duration::from_secs(60);
 
 /// How long a call waits for a pod in one namespace, before the others are searched.
 const NAMESPACE_WAIT: Duration = Duration::from_millis(500);
+
+/// How long the lookup of a cut link waits for the pods.
+const SYNC_TIME: Duration = Duration::from_secs(10);
 
 /// The server names a container only to callers that may read these fields.
 const CONTAINER_FIELDS: [&str; 2] = ["status.containerStatuses.containerID", "status.containerStatuses.name"];
@@ -91,9 +96,16 @@ impl Lookup {
         let word = self.key.word().map(str::to_owned);
         let start = Instant::now();
         let wait = self.wait.unwrap_or_default();
-        let key = match word.as_deref().and_then(LinuxNamespace::parse) {
-            Some(namespace) => Some(namespace.key(&ContainerFeed::new(&channel, &grant), wait).await?),
-            None => self.key.key(self.namespace.as_deref().unwrap_or_default()),
+        let linked = match word.as_deref().and_then(log_path) {
+            Some(LogPath::CutLink { stem }) => Some(find_cut_link(&self.target, stem).await?),
+            _ => None,
+        };
+        let key = match (&linked, word.as_deref().and_then(LinuxNamespace::parse)) {
+            (Some(linked), _) => Some(Key::PodUid(linked.pod.uid().to_owned())),
+            (None, Some(namespace)) => {
+                Some(namespace.key(&ContainerFeed::new(&channel, &grant), wait).await?)
+            }
+            (None, None) => self.key.key(self.namespace.as_deref().unwrap_or_default()),
         };
         let max = if has_any_namespace(key.as_ref()) { NAMESPACE_WAIT } else { MAX_CALL_WAIT };
         let other_key = word.as_deref().and_then(other_meaning);
@@ -109,7 +121,10 @@ impl Lookup {
             note_hidden_namespaces(&grant)?;
         }
         let mut found = LookupOutput::new(response?, &grant.visible_fields)?;
-        if let Some(path) = word.filter(|_| found.container_id.is_empty()) {
+        if let Some(linked) = linked {
+            found.container_name = linked.container_name.as_deref().unwrap_or_default().to_owned();
+            found.container_id = linked.container_id.as_deref().unwrap_or_default().to_owned();
+        } else if let Some(path) = word.filter(|_| found.container_id.is_empty()) {
             found.find_container_in(&path);
         }
         if found.is_deleted {
@@ -122,6 +137,16 @@ impl Lookup {
         Printer::new(self.output, options).single(&found)?;
         note_failing_sources(channel).await
     }
+}
+
+/// Finds the pod of a link whose name the kubelet has cut. It has no whole key, so this needs all pods.
+async fn find_cut_link(address: &ServerAddress, stem: &str) -> Result<Match, ClientError> {
+    let socket = address.socket.clone().unwrap_or_else(|| DEFAULT_SOCKET.into());
+    let pods = Cache::start(Options::default().socket(socket).fields(["metadata.name"]));
+    pods.wait_for_sync(SYNC_TIME).await.map_err(ClientError::Cache)?;
+    let message = "the kubelet has cut the name of this link, and it fits no pod or several; \
+                   look up the file that it links to";
+    pods.by_log_path(&format!("{stem}.log")).ok_or_else(|| Status::not_found(message).into())
 }
 
 /// Whether the key is a name without a namespace. The lookup then tries `default`, and next all other
@@ -301,7 +326,6 @@ impl Printable for LookupOutput {
 #[cfg(test)]
 mod tests {
     use pods_api_proto::k8s::io::api::core::v1::ContainerState;
-    use tonic::Status;
 
     use super::*;
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{AddrParseError, IpAddr, SocketAddr};
 
 use clap::Args;
+use pods_api_client::LogPath;
 use pods_api_proto::podsapi::v1::NamespacedName;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 
@@ -129,11 +130,12 @@ pub(super) fn other_meaning(word: &str) -> Option<Key> {
     key_of(word).or_else(|| (is_hex(word) && word.len() >= SHORTEST_PREFIX).then(|| container(word)))
 }
 
-/// Finds a UID in what other programs write: NAME_NAMESPACE(UID) in the kubelet's log, NAMESPACE_NAME_UID and
-/// podUID in the names of files and cgroups.
+/// Finds a UID in what other programs write: NAME_NAMESPACE(UID) in the kubelet's log, and podUID in the names
+/// of cgroups. The names before a UID can look like one, too.
 fn contained_uid(text: &str) -> Option<Key> {
-    let parts = text.split(['/', '_', '(', ')']).map(|part| part.strip_prefix("pod").unwrap_or(part));
-    parts.into_iter().find(|part| is_uid(part)).map(|uid| Key::PodUid(uid.to_owned()))
+    let parts = text.split('/').flat_map(|name| name.rsplit(['_', '(', ')']));
+    let uid = parts.map(|part| part.strip_prefix("pod").unwrap_or(part)).find(|part| is_uid(part))?;
+    Some(Key::PodUid(uid.to_owned()))
 }
 
 /// Finds the key in `/proc/PID`, or in the path of a pod's log or volume.
@@ -141,28 +143,50 @@ fn key_of_path(path: &str) -> Option<Key> {
     if let Some(process) = path.strip_prefix("/proc/").and_then(|rest| rest.split('/').next()) {
         return process.parse().ok().map(Key::Pid);
     }
-    complete_id(path).map(container).or_else(|| contained_uid(path))
+    if let Some((uid, _)) = directory_of_pod(path) {
+        return Some(Key::PodUid(uid.to_owned()));
+    }
+    match log_path(path) {
+        Some(LogPath::File { pod_uid, .. }) => Some(Key::PodUid(pod_uid.to_owned())),
+        Some(LogPath::Link { container_id }) => Some(Key::ContainerId(container_id.to_owned())),
+        // It has no key, so the lookup compares it with the pods.
+        Some(LogPath::CutLink { .. }) => None,
+        None if path.contains('(') => contained_uid(path).or_else(|| complete_id(path).map(container)),
+        None => complete_id(path).map(container).or_else(|| contained_uid(path)),
+    }
+}
+
+/// Splits the path of a file in the kubelet's directory of a pod, `pods/UID`, into the UID and the rest.
+fn directory_of_pod(path: &str) -> Option<(&str, &str)> {
+    path.match_indices("pods/").find_map(|(start, directory)| {
+        let below = &path[start + directory.len()..];
+        Some(below.split_once('/').unwrap_or((below, ""))).filter(|(uid, _)| is_uid(uid))
+    })
+}
+
+/// Reads a text that may be the path of a log, or may be anything else.
+pub(super) fn log_path(text: &str) -> Option<LogPath<'_>> {
+    let log = LogPath::parse(text)?;
+    // Many other directories have two underscores in their name, and a volume can have any file.
+    let is_other = matches!(log, LogPath::File { pod_uid, run: None, .. } if !is_uid(pod_uid));
+    (!is_other && directory_of_pod(text).is_none()).then_some(log)
 }
 
 /// Returns the name of the container to which a log or a directory of the kubelet belongs. If it is a log,
 /// also which run of the container has written it: 0 before the first restart. A volume belongs to no
 /// container.
 pub(super) fn container_of_path(path: &str) -> Option<(&str, Option<i32>)> {
-    let mut parts = path.split('/').skip_while(|part| contained_uid(part).is_none());
-    let directory_of_pod = parts.next()?;
-    match *parts.filter(|part| !part.is_empty()).take(3).collect::<Vec<_>>() {
-        // /var/log/pods/NAMESPACE_NAME_UID/CONTAINER/0.log
-        [container, ref log @ ..] if directory_of_pod.contains('_') => {
-            Some((container, log.first().and_then(|log| log.split('.').next()?.parse().ok())))
-        }
-        // /var/lib/kubelet/pods/UID/containers/CONTAINER/...
+    if let Some(LogPath::File { container_name, run, .. }) = log_path(path) {
+        return Some((container_name?, run.map(u32::cast_signed)));
+    }
+    let (_, below) = directory_of_pod(path)?;
+    match *below.split('/').filter(|part| !part.is_empty()).take(3).collect::<Vec<_>>() {
         ["containers", container, ..] | ["volume-subpaths", _, container] => Some((container, None)),
         _ => None,
     }
 }
 
-/// Finds a container ID in the name of a log, such as POD_NAMESPACE_CONTAINER-ID.log, or of a systemd unit,
-/// such as cri-containerd-ID.scope.
+/// Finds a container ID in a path, or in the name of a systemd unit, such as cri-containerd-ID.scope.
 fn complete_id(text: &str) -> Option<&str> {
     text.split(['/', '-', '.']).find(|part| part.len() == ID_CHARS && is_hex(part))
 }
@@ -181,7 +205,7 @@ fn container(text: &str) -> Key {
 fn is_cgroup(text: &str) -> bool {
     let is_line = text.contains(":/") && !text.contains("://");
     // The paths of logs and volumes contain names that users choose.
-    let is_path = text.starts_with('/') && !text.starts_with("/var/");
+    let is_path = text.starts_with('/') && !text.starts_with("/var/") && log_path(text).is_none();
     let is_path = is_path && (text.contains("kubepods") || text.contains("cgroup"));
     let is_unit = text.starts_with("kubepods-") && text.ends_with(".slice");
     let is_relative = text.starts_with("kubepods/") || is_unit;
@@ -203,7 +227,9 @@ fn parse_word(text: &str) -> Result<String, String> {
     if text.trim().contains('\n') {
         return Err("it has several lines; look up one at a time".to_owned());
     }
-    if text.starts_with('/') && key_of(text).is_none() && LinuxNamespace::parse(text).is_none() {
+    let is_understood =
+        key_of(text).is_some() || log_path(text).is_some() || LinuxNamespace::parse(text).is_some();
+    if text.starts_with('/') && !is_understood {
         return Err(
             "the path names no pod; give the path of a log, volume, cgroup, network namespace or process"
                 .to_owned(),
@@ -377,6 +403,29 @@ mod tests {
     }
 
     #[test]
+    fn name_that_looks_like_a_uid_or_an_id_is_not_the_key() {
+        let (uid, id) = ("7c0f6a52-0000-4000-8000-00000000c001", "a".repeat(64));
+        let fill = |form: &str, name: &str| form.replace("NAME", name).replace("UID", uid).replace("ID", &id);
+        for name in [
+            "9d1c2e3f-0000-4000-8000-00000000dead",
+            &"f".repeat(32),
+            &format!("{}-0", "f".repeat(64)),
+            "cgroup",
+        ] {
+            for form in [
+                "/var/log/pods/NAME_NAME_UID/NAME/0.log",
+                "/host/logs/NAME_NAME_UID",
+                "NAME_NAME(UID)",
+                "/var/lib/kubelet/pods/UID/volumes/kubernetes.io~empty-dir/NAME/shop_web_NAME/main/0.log",
+            ] {
+                assert_eq!(key(&[&fill(form, name)]), Ok(Key::PodUid(uid.into())), "{form} with {name}");
+            }
+            let link = fill("/var/log/containers/NAME_NAME_main-ID.log", name);
+            assert_eq!(key(&[&link]), Ok(Key::ContainerId(id.clone())), "{name}");
+        }
+    }
+
+    #[test]
     fn path_of_a_log_names_a_container_and_that_of_a_volume_does_not() {
         for (path, container) in [
             ("/var/log/pods/shop_web_UID", None),
@@ -405,6 +454,7 @@ mod tests {
             (&["oom-kill:task_memcg=/a\noom-kill:task_memcg=/b"], "messages of 2 OOM kills"),
             (&["4711\n4712"], "several lines"),
             (&[""], "it is empty"),
+            (&["/srv/a_b_c"], "the path names no pod"),
             (&["/var/lib/containerd/snapshots/12/fs"], "the path names no pod"),
             (&[], "required"),
         ] {

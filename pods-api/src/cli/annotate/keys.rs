@@ -1,9 +1,12 @@
 //! Finds the keys in a line. No I/O.
 
 use std::net::IpAddr;
+use std::ops::Range;
+
+use pods_api_client::LogPath;
 
 use super::columns::{ColumnPid, Columns, number};
-use crate::cli::lookup_key::{ID_CHARS, MAX_PID, OOM_VICTIM, SHORTEST_ID};
+use crate::cli::lookup_key::{ID_CHARS, MAX_PID, OOM_VICTIM, SHORTEST_ID, log_path};
 use crate::source::kernel::is_uid;
 
 /// Limits the work for one line.
@@ -27,6 +30,8 @@ pub(super) enum LineKey {
     /// Text in the form of a UID, which its line shows to be the ID of a request or a trace.
     RequestId(String),
     ContainerId(String),
+    /// The name of a link to a log, which the kubelet has cut.
+    CutLink(String),
     CgroupId(u64),
     Pid(u32),
     Ip(IpAddr),
@@ -85,6 +90,8 @@ impl LineKeys {
         let mut rest = line;
         let mut has_cgroup_path = false;
         let mut is_access_log = false;
+        // The end of the last text that was not the path of a log.
+        let mut other_path_end = 0;
         while let Some(start) = rest.iter().position(u8::is_ascii_alphanumeric) {
             let before = &line[..line.len() - rest.len() + start];
             rest = &rest[start..];
@@ -112,6 +119,17 @@ impl LineKeys {
                 _ => {}
             }
             let (id, length) = identifier(rest, word).unzip();
+            // The names in the path of a log can look like keys, so only the key in its place counts.
+            if (id.is_some() || word == b"log") && before.len() >= other_path_end {
+                let path = path_around(line, before.len());
+                other_path_end = path.end;
+                if let Some(key) = key_of_log(&line[path.clone()]) {
+                    self.lasting.push(key);
+                    self.lasting.truncate(MAX_KEYS);
+                    rest = &line[path.end..];
+                    continue;
+                }
+            }
             self.lasting.extend(id.map(|key| match key {
                 LineKey::Uid(uid) if is_request_id(before, is_access_log) => LineKey::RequestId(uid),
                 key => key,
@@ -127,6 +145,23 @@ impl LineKeys {
 /// Splits a text after its first letters and digits.
 fn split_word(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|byte| !byte.is_ascii_alphanumeric()).unwrap_or(text.len()))
+}
+
+/// Returns the longest text around a position that has only the characters of a log's path.
+fn path_around(line: &[u8], position: usize) -> Range<usize> {
+    let is_outside = |byte: &u8| !byte.is_ascii_alphanumeric() && !matches!(byte, b'/' | b'_' | b'-' | b'.');
+    let start = line[..position].iter().rposition(is_outside).map_or(0, |outside| outside + 1);
+    let length = line[position..].iter().position(is_outside).unwrap_or(line.len() - position);
+    start..position + length
+}
+
+fn key_of_log(path: &[u8]) -> Option<LineKey> {
+    // A sentence can end after the path.
+    Some(match log_path(str::from_utf8(path).ok()?.trim_end_matches('.'))? {
+        LogPath::File { pod_uid, .. } => LineKey::Uid(pod_uid.to_owned()),
+        LogPath::Link { container_id } => LineKey::ContainerId(container_id.to_owned()),
+        LogPath::CutLink { stem } => LineKey::CutLink(format!("{stem}.log")),
+    })
 }
 
 fn is_name_of_cgroup_id(before: &[u8], word: &[u8]) -> bool {

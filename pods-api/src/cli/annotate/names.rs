@@ -150,6 +150,7 @@ impl PodNames {
             (LineKey::Uid(uid) | LineKey::RequestId(uid) | LineKey::PodCgroup(uid), Some(pods), _) => {
                 pods.by_uid(uid).map(Found::from)
             }
+            (LineKey::CutLink(name), Some(pods), _) => return pods.by_log_path(name).map(Found::from),
             (LineKey::Ip(ip), Some(pods), _) => pods.by_ip(*ip).map(Found::from),
             (LineKey::ContainerId(id), Some(pods), containers) => {
                 let streamed = containers.as_ref().and_then(|containers| containers.by_id(id));
@@ -204,6 +205,7 @@ impl PodNames {
             // The server would refuse these, which raises an alert.
             LineKey::ContainerId(_) if self.grant.require_container_ids().is_err() => return None,
             LineKey::Ip(_) if self.grant.require_visible(["status.podIPs"]).is_err() => return None,
+            LineKey::CutLink(_) => return None,
             LineKey::PodCgroup(uid) | LineKey::Uid(uid) | LineKey::RequestId(uid) => Key::Uid(uid),
             LineKey::ContainerId(id) => Key::ContainerId(id),
             LineKey::CgroupId(id) => Key::CgroupId(*id),

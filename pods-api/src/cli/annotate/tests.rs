@@ -106,6 +106,13 @@ async fn each_kind_of_key_names_its_pod_and_a_lasting_one_wins() {
     let (web, database, escaped) = (id("a"), id("b"), WEB.replace('-', "_"));
     for (line, expected) in [
         (format!("/var/log/pods/shop_web_{WEB}/main/0.log"), "\tshop/web"),
+        (format!("file=/var/log/pods/{DATABASE}_{database}_{WEB}/main/0.log: rotated"), "\tshop/web"),
+        (format!("removing {DATABASE}_web_{WEB}."), "\tshop/web"),
+        (format!("/var/log/pods/shop_{WEB}_{}/main/0.log 10.0.0.7", "f".repeat(32)), ""),
+        (format!("/var/log/containers/{DATABASE}_shop_main-{web}.log"), "\tshop/web/main"),
+        (format!("/var/log/containers/{DATABASE}-{}_shop_main-aa.log", "x".repeat(205)), ""),
+        (format!("/var/lib/kubelet/pods/{WEB}/volumes/logs/shop_db_{DATABASE}/main/0.log"), "\tshop/web"),
+        (format!("/tmp/{WEB}_dump_1"), "\tshop/web"),
         (format!("uid={DATABASE}"), "\tshop/db"),
         (format!("{} 2 minutes ago", &web[..13]), "\tshop/web/main"),
         (
