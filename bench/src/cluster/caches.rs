@@ -2,8 +2,6 @@
 //! an informer of client-go at the API server. Each measurement is a new process of the program in
 //! `bench/caches`.
 
-use std::path::Path;
-
 use pods_api::wire::testing::plausible_json;
 use pods_api_testnode::{Component, TestNode};
 use serde_json::json;
@@ -17,6 +15,9 @@ use crate::setup::ExperimentSetup;
 const LIBRARY: &str = "Go library";
 const INFORMER: &str = "informer";
 const DIRECTORY: &str = "/run/pods-api/caches";
+/// The fields of a log shipper that emits all annotations. The library adds those of the containers.
+const MASK: &str =
+    "metadata.labels,metadata.annotations,metadata.ownerReferences,metadata.creationTimestamp,spec.nodeName";
 /// The pods that one kubectl changes. It limits its rate, so several run at a time.
 const CHUNK: usize = 50;
 
@@ -28,9 +29,6 @@ pub(super) fn caches(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     let pods = client.pods;
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let paths = std::fs::read_to_string(sources.join("../examples/masks/log-shipper.txt"))?;
-    let mask = &paths.trim_end().replace('\n', ",");
 
     // Rejected pods have no containers and addresses, so the library would have little to decode and to
     // index.
@@ -50,7 +48,7 @@ pub(super) fn caches(
     let mut figures = Figures::new("Caches in Go");
     for round in 1..=rounds {
         setup.step(&format!("round {round} of {rounds}: caches in Go"))?;
-        let library = client.library(node, &socket, mask)?;
+        let library = client.library(node, &socket, MASK)?;
         let informer = client.informer(node, AT_API_SERVER)?;
         for (column, unit, ours, theirs) in [
             ("CPU of the agent's first sync", Unit::Micros, library.micros, informer.micros),

@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 use super::{LoadOutcome, Target, initial_sync};
 use crate::client::EncodedCall;
 
-/// Four masks that select most of a pod, of which three are from the manual, and four that select little.
+/// Four masks that select most of a pod and four that select little.
 const MASKS: [&str; 8] = [
     "metadata,status,spec",
     "metadata,status,spec.serviceAccountName,spec.hostNetwork,spec.containers,spec.initContainers",

@@ -18,7 +18,6 @@ mod handover;
 mod inject;
 mod kubernetes;
 mod lookup;
-mod masks;
 mod metadata;
 mod names;
 mod operation;

@@ -170,6 +170,17 @@ fn go_library_and_examples_pass_their_tests_under_the_race_detector() {
     }
 }
 
+#[test]
+fn go_shipper_passes_its_tests_and_imports_no_kubernetes_client() {
+    let Some(programs) = Clients::Shipper.find() else { return };
+    for tests in ["shipper.test", "attributes.test"] {
+        let output = succeed(Command::new(programs.join(tests)).arg("-test.v"));
+        assert!(output.contains("--- PASS"), "{tests}: {output}");
+    }
+    let modules = succeed(Command::new("go").args(["version", "-m"]).arg(programs.join("shipper")));
+    assert!(modules.contains("k8s.io/api") && !modules.contains("client-go"), "{modules}");
+}
+
 /// The commands of the documentation add the library to an agent that uses client-go, and build that agent.
 /// It has the versions of the other Go programs, whose packages are compiled already.
 #[test]
@@ -245,7 +256,7 @@ fn documentation() -> String {
 
 #[test]
 fn quotes_in_the_documentation_are_lines_of_the_programs() {
-    let documentation = documentation();
+    let documentation = documentation() + &fs::read_to_string(root().join("README.md")).unwrap();
     let programs: [(_, &[_]); 3] = [
         (
             "go",
@@ -255,10 +266,15 @@ fn quotes_in_the_documentation_are_lines_of_the_programs() {
                 "go/address/main_test.go",
                 "go/backends/main.go",
                 "go/lookup/main.go",
+                "../shipper/main.go",
+                "../shipper/attributes/attributes.go",
             ],
         ),
         ("js", &["node/watch.js"]),
-        ("rust", &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs"]),
+        (
+            "rust",
+            &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs", "rust/src/bin/log.rs"],
+        ),
     ];
     for (language, files) in programs {
         let read = |file| fs::read_to_string(root().join("examples/clients").join(file)).unwrap();

@@ -24,6 +24,10 @@ pub(super) fn build(clients: Clients) -> Result<()> {
         Clients::Twins => run(go_into(programs, sources, "build").args(["./...", "tool"])),
         Clients::KubeletProber => run(go_into(programs, sources, "build").arg("./prober")),
         Clients::GoLibrary => build_go_library(programs, sources),
+        Clients::Shipper => {
+            run(go_into(programs, sources, "build").args([".", "shipper"]))?;
+            run(go_into(programs, sources, "test").args(["-c", "-vet=off", "shipper/..."]))
+        }
         Clients::KubeRs => build_kube_rs(programs, sources, scratch),
         Clients::Java => build_java(programs, sources),
     })

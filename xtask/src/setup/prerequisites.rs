@@ -474,6 +474,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(|| client_builds::build(Clients::Tracer)),
     },
     Prerequisite {
+        description: "the example shipper, and OpenTelemetry's processor beside it",
+        purposes: &[Purpose::Test],
+        is_present: || Clients::Shipper.directory().is_dir(),
+        seconds: 15,
+        installation: Installation::Other(|| client_builds::build(Clients::Shipper)),
+    },
+    Prerequisite {
         description: "the clients with kube-rs",
         purposes: &[Purpose::Test],
         is_present: || Clients::KubeRs.directory().is_dir(),

@@ -41,6 +41,7 @@ pub(super) const BLOCKING_SYSTEM_TESTS: &[&str] = &[
     "cluster::oracle::generate::",
     "cluster::starts::server_without_kubernetes_reports_what_to_do",
     "examples::go_library_and_examples_pass_their_tests_under_the_race_detector",
+    "examples::go_shipper_passes_its_tests",
     "examples::grpcurl_and_curl_commands_work_as_printed",
     "examples::quotes_in_the_documentation_are_lines_of_the_programs",
     "examples::rust_library_forces_no_server_code",

@@ -31,6 +31,9 @@ pub enum Clients {
     GoLibrary,
     /// `tracer`, the example.
     Tracer,
+    /// `shipper`, the example, with `NAME.test` for its packages, and `enrichers`, which runs it beside
+    /// OpenTelemetry's processor.
+    Shipper,
     /// The real agents that run with and without pods-api, and `kube-proxy`.
     Twins,
     /// `prober`, which runs the kubelet's prober against servers of its own.
@@ -50,6 +53,7 @@ impl Clients {
             // This module has the versions of the other Go programs. The library's own has the oldest ones.
             Self::GoLibrary => "examples/clients/go",
             Self::Tracer => "examples/tracer",
+            Self::Shipper => "bench/enrichers",
             Self::Twins => "pods-api/tests/clients/twins",
             Self::KubeletProber => "xtask/testnode/kubernetes",
             Self::KubeRs => "pods-api/tests/clients/kube-rs",
@@ -60,8 +64,11 @@ impl Clients {
     /// The directory with the programs of the current sources. It is missing until they are built.
     pub fn directory(self) -> PathBuf {
         let mut sources = vec![self.sources()];
-        if matches!(self, Self::GoLibrary | Self::Tracer) {
+        if matches!(self, Self::GoLibrary | Self::Tracer | Self::Shipper) {
             sources.push(checkout().join(GO_LIBRARY));
+        }
+        if matches!(self, Self::Shipper) {
+            sources.push(checkout().join("examples/shipper"));
         }
         clients_directory().join("programs").join(format!("{self:?}-{}", digest(&sources)))
     }

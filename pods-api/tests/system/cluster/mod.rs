@@ -32,6 +32,7 @@ mod restarts;
 mod seccomp;
 mod second_server;
 mod served;
+mod shipper;
 mod starts;
 mod streams;
 mod surge;

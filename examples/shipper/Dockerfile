@@ -1,0 +1,3 @@
+FROM scratch
+COPY shipper /shipper
+ENTRYPOINT ["/shipper"]
