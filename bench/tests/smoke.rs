@@ -371,6 +371,18 @@ fn informers_on_a_kubernetes_node_follow_both_servers() {
     assert_budgets_are_measured(&informers);
 }
 
+/// The experiment itself fails unless both enrichers give the same number of attributes.
+#[test]
+#[ignore = "cargo xtask release runs it"]
+fn shipper_on_a_kubernetes_node_makes_no_request_to_the_api_server() {
+    let Some(shipper) = run_on_kubernetes_node("shipper", &["--pods=120", "--namespaces=120"]) else {
+        return;
+    };
+    assert!(figure(&shipper, "processor, large node", "requests to the API server") >= 3.0);
+    assert!(figure(&shipper, "example, large node", "requests to the API server") < 1.0);
+    assert_budgets_are_measured(&shipper);
+}
+
 /// The value of a cell in the tables of an experiment with one round.
 fn figure(experiment: &Value, row: &str, column: &str) -> f64 {
     let tables = experiment["tables"].as_array().unwrap();

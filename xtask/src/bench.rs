@@ -19,7 +19,7 @@ const DOCUMENT: &str = "docs/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
 /// needs several callers that the server can distinguish.
-const EXPERIMENTS: [(&str, bool); 15] = [
+const EXPERIMENTS: [(&str, bool); 16] = [
     ("compare", false),
     ("density", false),
     ("namespaces", false),
@@ -32,6 +32,7 @@ const EXPERIMENTS: [(&str, bool); 15] = [
     ("cluster", true),
     ("dense", true),
     ("informers", true),
+    ("shipper", true),
     ("fleet", true),
     ("moved", true),
     ("chart", true),
@@ -66,7 +67,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     if is_root && is_wanted("detect") {
         setup::ensure(Purpose::Containers)?;
     }
-    if is_root && ["cluster", "dense", "informers", "fleet", "moved", "chart"].into_iter().any(is_wanted) {
+    if is_root
+        && ["cluster", "dense", "informers", "shipper", "fleet", "moved", "chart"].into_iter().any(is_wanted)
+    {
         setup::ensure(Purpose::Cluster)?;
     }
     if is_root && is_wanted("chart") {

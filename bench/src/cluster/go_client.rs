@@ -42,15 +42,8 @@ pub(super) struct CallCost {
 }
 
 impl GoClient {
-    /// Builds the program into the directory of this one, where Go finds it up to date the next time.
     pub(super) fn build(pods: usize, setup: &ExperimentSetup) -> anyhow::Result<Self> {
-        setup.step("building the clients in Go")?;
-        let program = std::env::current_exe()?.with_file_name("pods-bench-caches");
-        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("caches");
-        output(
-            Command::new("go").args(["build", "-buildvcs=false", "-o"]).arg(&program).current_dir(sources),
-        )?;
-        Ok(Self { program, pods })
+        Ok(Self { program: build("caches", setup)?, pods })
     }
 
     /// Fills the cache of the library in a new process.
@@ -99,6 +92,15 @@ impl Drop for GoCaller {
     fn drop(&mut self) {
         stop_child(&mut self.child, Duration::ZERO);
     }
+}
+
+/// Builds a program in `bench` into the directory of this one, where Go finds it up to date the next time.
+pub(super) fn build(name: &str, setup: &ExperimentSetup) -> anyhow::Result<PathBuf> {
+    setup.step("building the clients in Go")?;
+    let program = std::env::current_exe()?.with_file_name(format!("pods-bench-{name}"));
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
+    output(Command::new("go").args(["build", "-buildvcs=false", "-o"]).arg(&program).current_dir(sources))?;
+    Ok(program)
 }
 
 pub(super) fn output(command: &mut Command) -> anyhow::Result<Vec<u8>> {

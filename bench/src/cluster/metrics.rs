@@ -4,11 +4,22 @@ use anyhow::Context as _;
 use pods_api_testnode::{NODE_NAME, TestNode};
 
 const KUBELET_LISTS: &str = "kubelet_pod_requests_list_total";
+const ANSWERED: &str = "apiserver_request_total{";
 const LONG_RUNNING: &str = "apiserver_longrunning_requests{";
 
 /// The number of watches of pods that are open at the API server, from all clients.
 pub(super) fn pod_watches(node: &TestNode) -> anyhow::Result<i64> {
     Ok(count_pod_watches(&node.kubectl(&["get", "--raw=/metrics"])?))
+}
+
+/// The number of requests about these resources that the API server has answered or is answering.
+pub(super) fn requests(node: &TestNode, resources: &[&str]) -> anyhow::Result<f64> {
+    let metrics = node.kubectl(&["get", "--raw=/metrics"])?;
+    let is_request = |line: &&str| line.starts_with(ANSWERED) || line.starts_with(LONG_RUNNING);
+    let is_wanted =
+        |line: &&str| resources.iter().any(|name| line.contains(&format!(",resource=\"{name}\",")));
+    let lines = metrics.lines().filter(is_request).filter(is_wanted);
+    Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
 }
 
 /// The number of calls of ListPods that the kubelet has answered.

@@ -15,6 +15,7 @@ mod metrics;
 mod pods;
 mod saturated;
 mod server;
+mod shipper;
 mod single_calls;
 mod tracer;
 
@@ -32,6 +33,7 @@ use go_client::GoClient;
 pub(crate) use informers::{InformerOptions, informers};
 pub(crate) use latencies::pod_cgroup;
 pub(crate) use saturated::{compare_latencies, saturate};
+pub(crate) use shipper::{ShipperOptions, shipper};
 use single_calls::{SingleCallOptions, SingleCalls};
 
 /// How long to wait after a start or after new connections, until the server is at rest.

@@ -11,7 +11,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::cluster::{ClusterOptions, DenseOptions, InformerOptions, cluster, dense, informers};
+use crate::cluster::{
+    ClusterOptions, DenseOptions, InformerOptions, ShipperOptions, cluster, dense, informers, shipper,
+};
 use crate::compare::{CompareOptions, compare};
 use crate::density::{DensityOptions, density};
 use crate::detect::detect;
@@ -70,6 +72,8 @@ enum DevelopmentCommand {
     Dense(ExperimentCommand<DenseOptions>),
     /// Compare pods-api with the API server, both with many informers. Needs root.
     Informers(ExperimentCommand<InformerOptions>),
+    /// Compare the example log shipper with OpenTelemetry's k8sattributes processor. Needs root.
+    Shipper(ExperimentCommand<ShipperOptions>),
     /// Measure what the API server saves when the agents of many nodes move to pods-api. Needs root.
     Fleet(ExperimentCommand<FleetOptions>),
     /// Compare the first sync and the gets of a moved agent with those at the API server. Needs root.
@@ -134,6 +138,7 @@ fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => command.execute(cluster)?,
         Command::Dense(command) => command.execute(dense)?,
         Command::Informers(command) => command.execute(informers)?,
+        Command::Shipper(command) => command.execute(shipper)?,
         Command::Fleet(command) => command.execute(fleet)?,
         Command::Moved(command) => command.execute(moved)?,
         Command::Chart(command) => command.execute(|(), setup| chart(setup))?,

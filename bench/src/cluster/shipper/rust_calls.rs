@@ -1,0 +1,62 @@
+//! Times the calls that a log shipper in Rust makes for each record.
+
+use std::hint::black_box;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use pods_api_client::{Cache, Options, PodExt as _};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::cluster::SYNC_TIMEOUT;
+use crate::report::{Figures, Unit};
+
+const CALLS: usize = 200_000;
+
+/// Adds a row with the CPU times. Returns the path of each container's log.
+pub(super) fn measure(socket: &Path, figures: &mut Figures, row: &str) -> anyhow::Result<Vec<String>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let _context = runtime.enter();
+    let cache = Cache::start(
+        Options::default().socket(socket).fields(["spec.nodeName"]).with_namespaces().with_node(),
+    );
+    runtime.block_on(cache.wait_for_sync(SYNC_TIMEOUT))?;
+
+    let (mut files, mut links, mut matches) = (Vec::new(), Vec::new(), Vec::new());
+    for pod in cache.list() {
+        let (namespace, name) = (pod.namespace(), pod.name());
+        for status in pod.status.iter().flat_map(|status| &status.container_statuses) {
+            let file = format!("/var/log/pods/{namespace}_{name}_{}/{}/0.log", pod.uid(), status.name());
+            let found = cache.by_log_path(&file).with_context(|| format!("{file} has no pod"))?;
+            let id = found.container_id.as_deref().with_context(|| format!("{file} has no container ID"))?;
+            links.push(format!("/var/log/containers/{name}_{namespace}_{}-{id}.log", status.name()));
+            files.push(file);
+            matches.push(found);
+        }
+    }
+
+    let mut add = |column: &str, call: &dyn Fn(usize) -> bool| {
+        let start = thread_time()?;
+        let successes = (0..CALLS).filter(|index| call(black_box(index % files.len()))).count();
+        let spent = thread_time()?.saturating_sub(start);
+        ensure!(successes == CALLS, "{column}: only {successes} of {CALLS} calls have found something");
+        figures.add(row, column, Unit::Micros, spent.as_secs_f64() * 1e6 * 1e3 / CALLS as f64);
+        Ok(())
+    };
+    add("1,000 paths of files", &|index| cache.by_log_path(&files[index]).is_some())?;
+    add("1,000 paths of links", &|index| cache.by_log_path(&links[index]).is_some())?;
+    add("1,000 containers by name", &|index| {
+        let (pod, name) = (&matches[index].pod, matches[index].container_name.as_deref().unwrap_or_default());
+        pod.container_spec(name).is_some() && pod.container_status(name).is_some()
+    })?;
+    add("1,000 namespaces with the Node and the UID", &|index| {
+        cache.namespace(matches[index].pod.namespace()).is_ok()
+            && cache.node().is_ok()
+            && cache.cluster_uid().is_ok()
+    })?;
+    Ok(files)
+}
+
+fn thread_time() -> anyhow::Result<Duration> {
+    Ok(clock_gettime(ClockId::ThreadCPUTime).try_into()?)
+}
