@@ -90,8 +90,8 @@ impl LineKeys {
         let mut rest = line;
         let mut has_cgroup_path = false;
         let mut is_access_log = false;
-        // The end of the last text that was not the path of a log.
-        let mut other_path_end = 0;
+        // No path of a log begins before this position. Each has an underscore, which most lines lack.
+        let mut other_path_end = if line.contains(&b'_') { 0 } else { line.len() };
         while let Some(start) = rest.iter().position(u8::is_ascii_alphanumeric) {
             let before = &line[..line.len() - rest.len() + start];
             rest = &rest[start..];
