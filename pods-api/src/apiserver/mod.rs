@@ -24,7 +24,7 @@ pub use event_splitter::EventSplitter;
 pub(crate) use health::{Availability, Health, Verdict, retry_after};
 pub(crate) use monitor::{HealthMonitor, SLOW_RESPONSE};
 pub(crate) use reflector::{Event, Reflector};
-pub(crate) use request::{ACCEPT_JSON, Connect, Requests, USER_AGENT, encode};
+pub(crate) use request::{Connect, Requests, USER_AGENT, encode};
 #[cfg(test)]
 pub(crate) use response::ApiStatus;
 pub(crate) use response::{MalformedResponse, ResourceVersion, read_event, read_page};

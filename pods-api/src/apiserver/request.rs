@@ -25,7 +25,7 @@ use super::{ApiServerError, ConnectError, Health, retry_after};
 
 /// The `Accept` header for pods. Some servers and proxies only support JSON.
 pub(super) const ACCEPT_PODS: &str = "application/vnd.kubernetes.protobuf,application/json;q=0.9";
-pub(crate) const ACCEPT_JSON: &str = "application/json";
+const ACCEPT_JSON: &str = "application/json";
 
 /// The longest body of an error response. The API server sends less than 1 kB.
 const MAX_ERROR_BYTES: usize = 64 << 10;

@@ -144,6 +144,10 @@ impl ObjectCache {
                 let missing = missing.cloned().collect();
                 keep_deleted(cached, missing);
                 cached.replace(objects, Revision(version.0));
+                // Stale objects stay so until the watch is open, because that can be what is refused.
+                if !matches!(cached.state, ObjectsState::Stale(_)) {
+                    cached.state = ObjectsState::Current;
+                }
             }
             Event::Watching => cached.state = ObjectsState::Current,
             Event::Changed(object) => cached.change(object, false),

@@ -87,7 +87,7 @@ fn ten_clients_cost_one_list_and_one_watch_and_no_client_costs_none() {
 
     let mut of_node = MetadataFollower::new(&server.socket(), &[Node]);
     assert_eq!(of_node.until_state(State::Current).names(), ["node-1"]);
-    assert_eq!(cluster.requests(), [0, 2]);
+    eventually("the watch", TIMEOUT, || (cluster.requests() == [0, 2]).then_some(()));
 
     let mut clients: Vec<_> = (0..10).map(|_| MetadataFollower::new(&server.socket(), &[])).collect();
     for client in &mut clients {
@@ -168,6 +168,9 @@ fn list_of_namespaces_that_fails_does_not_end_the_other_watches() {
     let server = cluster.start(&[]);
     cluster.api_server.cluster().refuse("/namespaces?", 504, "Timeout");
     MetadataFollower::new(&server.socket(), &[]).until_state(State::Current);
+    eventually("the watch of namespaces", TIMEOUT, || {
+        (cluster.api_server.count("/namespaces?watch") > 0).then_some(())
+    });
     let cluster = cluster.api_server.cluster();
     let watches = cluster.requests.iter().filter(|request| request.target.contains("watch=1"));
     assert_eq!(watches.map(|watch| watch.connection).collect::<BTreeSet<_>>().len(), 1);

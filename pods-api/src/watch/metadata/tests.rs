@@ -230,6 +230,16 @@ async fn one_kind_does_not_hold_up_the_other_and_the_marker_waits_for_ten_second
 }
 
 #[tokio::test(start_paused = true)]
+async fn objects_of_a_slow_list_are_current_before_the_watch_is_open() {
+    let mut server = Server::new();
+    let mut watch = server.watch(&[Node]);
+    advance(Duration::from_secs(5)).await;
+    let node = server.with_next_version(&object("n1", "", "red"));
+    server.apply(Node, Event::Listed(vec![node], ResourceVersion(server.version)));
+    assert_eq!(events(&mut watch), ["n1 red", "Node Current", "Synced"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn worker_is_woken_when_the_wait_for_the_first_list_is_over() {
     let server = Server::new();
     let request = MetadataRequest { kinds: vec![Node], has_details: false };
