@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
 use crate::cgroups::{CgroupDriver, Cgroups, remove};
-use crate::harness::{Need, Server, Setup, TIMEOUT, can_run, cannot_run, eventually, stderr};
+use crate::harness::{Need, Server, Setup, TIMEOUT, can_run, eventually, stderr};
 use crate::support::lookup::{
     C1, UID, enter, file, leave_zombie_in, pid, pod, serve, start_process, start_process_in,
 };
@@ -261,10 +261,8 @@ fn zombie_belongs_to_its_pod_until_it_is_reaped() {
     if !can_run(&[Need::Cgroups]) {
         return;
     }
+    // Most machines have only cgroup v2.
     let hierarchies = [Some(Cgroups::new()), Cgroups::in_v1()];
-    if hierarchies[1].is_none() {
-        cannot_run("no cgroup v1 hierarchy of processes is mounted");
-    }
     for cgroups in hierarchies.iter().flatten() {
         let (_parent, zombie) = leave_zombie_in(&cgroups.container(CgroupDriver::Cgroupfs, UID, C1));
         let (_host_parent, host_zombie) = leave_zombie_in(&cgroups.create("system.slice/cron.service"));

@@ -22,6 +22,8 @@ echo $$ >"$cgroup/cgroup.procs"
 exec unshare --cgroup --mount --pid --fork --kill-child --mount-proc sh -ec '
     mount -t tmpfs tmpfs /run
     mkdir -p /run/systemd/system
+    # The kernel refuses to mount cgroup v2 directly on itself.
+    mount -t tmpfs tmpfs /sys/fs/cgroup
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
     /lib/systemd/systemd --user --unit=pods-api.service --log-target=null
     exit'

@@ -146,6 +146,7 @@ impl MemoryLimit {
             let cgroup = v1.join(format!("pods-api-test-oom-{}", std::process::id()));
             fs::create_dir(&cgroup).unwrap();
             fs::write(cgroup.join("memory.limit_in_bytes"), bytes.to_string()).unwrap();
+            fs::write(cgroup.join("memory.swappiness"), "0").unwrap();
             return Self { cgroup, is_separate: true };
         }
         let container = cgroups.container();
@@ -153,6 +154,10 @@ impl MemoryLimit {
             fs::write(above.join("cgroup.subtree_control"), "+memory").unwrap();
         }
         fs::write(container.join("memory.max"), bytes.to_string()).unwrap();
+        // A kernel without swap lacks the file.
+        if container.join("memory.swap.max").exists() {
+            fs::write(container.join("memory.swap.max"), "0").unwrap();
+        }
         Self { cgroup: container.to_owned(), is_separate: false }
     }
 }

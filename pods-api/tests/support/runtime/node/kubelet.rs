@@ -185,10 +185,7 @@ impl Kubelet {
                 .into(),
             log_path: format!("{}-{}.log", options.name, options.attempt),
             linux: Some(cri::LinuxContainerConfig {
-                resources: Some(cri::LinuxContainerResources {
-                    memory_limit_in_bytes: options.memory_limit,
-                    ..Default::default()
-                }),
+                resources: Some(without_swap(options.memory_limit)),
                 // The runtime does not copy the namespace options from the sandbox.
                 security_context: Some(cri::LinuxContainerSecurityContext {
                     namespace_options: namespace_options(&sandbox_config),
@@ -232,11 +229,9 @@ impl Kubelet {
 
     /// Changes the memory limit of a running container.
     pub(crate) fn resize(&mut self, container: &str, memory_limit: i64) -> Result<(), Status> {
-        let linux =
-            cri::LinuxContainerResources { memory_limit_in_bytes: memory_limit, ..Default::default() };
         let request = cri::UpdateContainerResourcesRequest {
             container_id: container.to_owned(),
-            linux: Some(linux),
+            linux: Some(without_swap(memory_limit)),
             ..Default::default()
         };
         self.call(async |client| client.update_container_resources(request).await).map(drop)
@@ -286,4 +281,14 @@ fn labels(uid: &str, name: &str) -> BTreeMap<String, String> {
     [("uid", uid), ("name", name), ("namespace", "default")]
         .map(|(key, value)| (format!("io.kubernetes.pod.{key}"), value.to_owned()))
         .into()
+}
+
+/// A memory limit as the kubelet sets it by default. With swap, a container would not be OOM-killed at it.
+fn without_swap(limit_bytes: i64) -> cri::LinuxContainerResources {
+    cri::LinuxContainerResources {
+        memory_limit_in_bytes: limit_bytes,
+        // This is the limit of memory and swap together.
+        memory_swap_limit_in_bytes: limit_bytes,
+        ..Default::default()
+    }
 }
