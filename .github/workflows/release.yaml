@@ -22,7 +22,7 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
       - name: Compare the tag with the version, and take its changelog
         run: |
@@ -33,7 +33,7 @@ jobs:
           awk -F '[ ,]' -v version="$version" '/^## / {found = $2 == version; next} found' CHANGELOG.md |
             sed "s|](docs/|]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/v$version/docs/|g" >notes.md
           [ -s notes.md ] || { echo "::error::add $version to CHANGELOG.md"; exit 1; }
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: notes, path: notes.md}
 
   test:
@@ -56,11 +56,11 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: {contents: read, packages: write, id-token: write, attestations: write}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with: {persist-credentials: false}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: pods-api, path: target/packages}
       - run: rustup default 1.95 && cargo xtask setup --for publish
       - name: Publish the image and the chart
@@ -75,13 +75,13 @@ jobs:
           TOKEN: ${{ github.token }}
           SCRATCH: ${{ inputs.scratch }}
       # In a private repository, only GitHub Enterprise has attestations.
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         if: ${{ !github.event.repository.private }}
         with:
           subject-name: ${{ steps.publish.outputs.image }}
           subject-digest: ${{ steps.publish.outputs.digest }}
           push-to-registry: true
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         if: ${{ !github.event.repository.private }}
         with: {subject-checksums: target/packages/SHA256SUMS}
 
@@ -91,7 +91,7 @@ jobs:
     runs-on: ubuntu-24.04
     permissions: {contents: write}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes/notes.md pods-api/*
         env:
           GH_REPO: ${{ github.repository }}

@@ -26,17 +26,17 @@ jobs:
       - name: Make room on a runner of GitHub
         if: runner.environment == 'github-hosted'
         run: rm -rf /runner/lib/android /runner/share/dotnet /runner/share/swift && df -h .
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The tests of upgrades build the last release from its commit.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       # Kubernetes, the tools and the compiled dependencies change seldom.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         if: inputs.cache
         with:
           path: |
@@ -51,7 +51,7 @@ jobs:
       - run: bash -ec "$COMMAND"
         env:
           COMMAND: ${{ inputs.command }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: hashFiles('target/packages/SHA256SUMS') != ''
         with:
           name: pods-api

@@ -9,7 +9,7 @@ use pods_api_testnode::programs::cache_directory;
 
 use crate::cache;
 use crate::debian::Release;
-use crate::shell::{in_root, read_output};
+use crate::shell::{in_root, read_output, say};
 
 /// A kernel from a Debian release.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -38,6 +38,18 @@ impl Kernel {
             Self::V6_12 => "trixie",
             Self::Newest => "trixie-backports",
         }
+    }
+
+    /// Returns this kernel, or the next one if this is Linux 5.10 and cannot be downloaded. The support of its
+    /// Debian release has ended, so a mirror can remove it at any time.
+    pub(super) fn or_supported(self, architecture: &str) -> Self {
+        if self == Self::V5_10
+            && let Err(error) = self.unpack(architecture)
+        {
+            say(format_args!("SKIPPED Linux 5.10, which cannot be downloaded; using 6.1: {error:#}"));
+            return Self::V6_1;
+        }
+        self
     }
 
     /// Finds the kernel's image for an architecture.

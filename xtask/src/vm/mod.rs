@@ -200,7 +200,10 @@ impl MachineTest {
     fn run(self, binaries: &Binaries) -> Result<bool> {
         let boot = |kernel, files: Vec<u8>| machine::run(&binaries.platform, kernel, &files);
         let (run, purpose) = match self {
-            Self::Programs(kernel) => (boot(kernel, programs::files(binaries)?)?, "run the eBPF programs"),
+            Self::Programs(kernel) => {
+                let kernel = kernel.or_supported(binaries.platform.name());
+                (boot(kernel, programs::files(binaries)?)?, "run the eBPF programs")
+            }
             Self::Transport(kernel) => {
                 (boot(kernel, programs::transport_files(binaries)?)?, "run the transport")
             }
