@@ -3,7 +3,7 @@
 //! A module imports only those below it in this list:
 //!
 //! 1. `commands`: the command line.
-//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `peaks`, `resume`: the
+//! 2. `compare`, `density`, `detect`, `kernel`, `cluster`, `fleet`, `neighbour`, `peaks`, `namespaces`: the
 //!    experiments. `soak`: a long test with faults. `setup` is their common input.
 //! 3. `launch`: starts pods-api and the comparison servers.
 //! 4. `servers`: the comparison servers, and simulated sources of pods.
@@ -32,7 +32,6 @@ mod namespaces;
 mod neighbour;
 mod peaks;
 mod report;
-mod resume;
 mod servers;
 mod setup;
 mod soak;

@@ -19,14 +19,13 @@ const DOCUMENT: &str = "docs/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
 /// needs several callers that the server can distinguish.
-const EXPERIMENTS: [(&str, bool); 16] = [
+const EXPERIMENTS: [(&str, bool); 15] = [
     ("compare", false),
     ("density", false),
     ("namespaces", false),
     ("peaks", true),
     ("quota", true),
     ("neighbour", true),
-    ("resume", false),
     ("detect", true),
     ("kernel", true),
     ("cluster", true),

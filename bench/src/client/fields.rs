@@ -31,14 +31,9 @@ impl RequestEncoder {
         self.field(block, 31, "", "application/grpc"); // content-type
         self.field(block, 58, "", "pods-bench"); // user-agent
         self.field(block, 0, "te", "trailers");
-        if call.resume.is_some() || call.fields.is_some() {
+        if let Some(paths) = &call.fields {
             let mut metadata = hpack::Encoder::default();
-            if let Some(revision) = call.resume {
-                metadata.field(b"x-pods-api-resume", revision.to_string().as_bytes());
-            }
-            if let Some(paths) = &call.fields {
-                metadata.field(b"x-kubernetes-fieldmask", paths.as_bytes());
-            }
+            metadata.field(b"x-kubernetes-fieldmask", paths.as_bytes());
             block.extend(metadata.finish());
         }
     }

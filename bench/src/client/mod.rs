@@ -69,25 +69,17 @@ impl PodsMethod {
 pub(crate) struct EncodedCall {
     pub(crate) method: PodsMethod,
     pub(crate) request: Bytes,
-    /// The value of `x-pods-api-resume`, which only pods-api knows.
-    pub(crate) resume: Option<u64>,
     /// The value of `x-kubernetes-fieldmask`.
     pub(crate) fields: Option<String>,
 }
 
 impl EncodedCall {
     pub(crate) fn list() -> Self {
-        Self { method: PodsMethod::List, request: Bytes::new(), resume: None, fields: None }
+        Self { method: PodsMethod::List, request: Bytes::new(), fields: None }
     }
 
     pub(crate) fn watch() -> Self {
         Self { method: PodsMethod::Watch, ..Self::list() }
-    }
-
-    /// A watch whose events have revisions. It continues after `revision`, or begins with all pods if that
-    /// is 0.
-    pub(crate) fn resumed_watch(revision: u64) -> Self {
-        Self { resume: Some(revision), ..Self::watch() }
     }
 
     pub(crate) fn lookup(key: Key) -> Self {

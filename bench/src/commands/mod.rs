@@ -23,7 +23,6 @@ use crate::launch;
 use crate::namespaces::namespaces;
 use crate::neighbour::{neighbour, run_greedy_caller};
 use crate::peaks::{PeakOptions, peaks};
-use crate::resume::resume;
 use crate::servers::{self, ServeOptions};
 use crate::soak::{SoakOptions, soak};
 use experiment::ExperimentCommand;
@@ -82,8 +81,6 @@ enum DevelopmentCommand {
     Chart(ExperimentCommand<()>),
     /// Measure how much a greedy caller slows down another caller.
     Neighbour(ExperimentCommand<()>),
-    /// Measure the cost of resuming all watches after their connections were lost.
-    Resume(ExperimentCommand<()>),
     /// Check that clients keep the right pods while a node has faults, and that pods-api does not grow. Needs
     /// root.
     Soak(SoakOptions),
@@ -143,7 +140,6 @@ fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
         Command::Moved(command) => command.execute(moved)?,
         Command::Chart(command) => command.execute(|(), setup| chart(setup))?,
         Command::Neighbour(command) => command.execute(|(), setup| neighbour(setup))?,
-        Command::Resume(command) => command.execute(|(), setup| resume(setup))?,
         Command::Soak(options) => soak(&options)?,
         Command::Report(options) => return report::report(&options),
         Command::Serve(options) => servers::run(&options)?,
