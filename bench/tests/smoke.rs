@@ -81,7 +81,7 @@ fn comparison_is_stored_reported_and_checked() {
 }
 
 #[test]
-fn missed_budget_or_failed_measurement_fails_the_report() {
+fn regression_or_failed_measurement_fails_the_report() {
     let directory = tempfile::tempdir().unwrap();
     let results = directory.path().join("results");
     let arguments = ["compare", "--smoke", "--pods", "5", "--pod-bytes", "3000", "--only", "get-1x1"];
@@ -97,7 +97,9 @@ fn missed_budget_or_failed_measurement_fails_the_report() {
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.code() == Some(1) && text.contains(cause), "{}: {text}", output.status);
     };
-    assert_fails_with("MISSED");
+    assert!(stdout(&report()).contains("missed"), "a missed goal is no failure");
+    std::fs::write(&budgets, format!("{budget}against_release=true")).unwrap();
+    assert_fails_with("REGRESSION");
 
     std::fs::write(&budgets, "").unwrap();
     stdout(&report());

@@ -23,8 +23,8 @@ pub(super) struct ReportOptions {
     /// Show only these experiments. The page and the document still have all.
     #[arg(long, value_name = "EXPERIMENT")]
     only: Vec<String>,
-    /// File with budgets. The exit code is 1 if a ceiling is missed, or a budget that has none, or if a
-    /// measurement has failed.
+    /// File with budgets. The exit code is 1 if a measurement has failed, or if a result is worse than the
+    /// last release's.
     #[arg(long, value_name = "FILE")]
     budgets: Option<PathBuf>,
     /// Markdown document whose tables to replace with those of the results, which must be of one build.
@@ -72,7 +72,7 @@ pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
     for (outcome, budgets) in &totals {
         print(&format!("{budgets:>4}  {outcome}\n"));
     }
-    let mut has_failed = totals.contains_key(&BudgetOutcome::Missed);
+    let mut has_failed = totals.contains_key(&BudgetOutcome::Regression);
     for experiment in shown.experiments.iter().filter(|experiment| experiment.has_failed()) {
         print(&format!("A part of {} has FAILED. Its note has the error.\n", experiment.name));
         has_failed = true;
@@ -105,8 +105,8 @@ mod tests {
     fn budgets_of_the_project_name_existing_workloads() {
         let budgets = Budgets::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("budgets.toml")).unwrap();
         assert!(!budgets.ratio.is_empty() && !budgets.figure.is_empty());
-        for budget in &budgets.ratio {
-            assert!(crate::compare::ALL.iter().any(|it| it.id == budget.workload), "{}", budget.workload);
+        for workload in budgets.ratio.iter().flat_map(|budget| &budget.workload) {
+            assert!(crate::compare::ALL.iter().any(|it| it.id == workload), "{workload}");
         }
     }
 }

@@ -14,7 +14,9 @@ use bytes::Bytes;
 use crate::generate::PodPlan;
 use crate::launch::{COMPARISON_SERVERS, ON_POLLED_RING, RunningServer, ServerProgram, SimulatedNode};
 use crate::load;
-use crate::report::{ComparedFigure, Experiment, Figures, PODS_API, Unit, WorkloadResult, bytes};
+use crate::report::{
+    ComparedFigure, Experiment, Figures, LAST_RELEASE, PODS_API, Unit, WorkloadResult, bytes,
+};
 use crate::setup::ExperimentSetup;
 pub(crate) use workload::ALL;
 use workload::{Scale, UNDER_QUOTA, Workload};
@@ -117,7 +119,7 @@ fn start_servers(setup: &ExperimentSetup, node: &SimulatedNode) -> anyhow::Resul
     let on_polled_ring = setup.program(ON_POLLED_RING, &[]).ok();
     let others = COMPARISON_SERVERS.map(|name| ServerProgram { name, pods_api: None });
     let release =
-        setup.release.clone().map(|path| ServerProgram { name: "last-release", pods_api: Some((path, &[])) });
+        setup.release.clone().map(|path| ServerProgram { name: LAST_RELEASE, pods_api: Some((path, &[])) });
     let programs = [on_io_uring, release, on_epoll, on_polled_ring].into_iter().flatten().chain(others);
     let is_wanted = |program: &ServerProgram| !setup.is_quick || BUDGETED.contains(&program.name);
     let mut servers = Vec::new();

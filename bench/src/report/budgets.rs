@@ -1,5 +1,5 @@
-//! Budgets: the goals for ratios and figures. A budget that the last release misses also has a ceiling, which
-//! guards against a regression.
+//! Budgets: the goals for ratios and figures. A missed goal is only reported, because it can depend on the
+//! machine. A budget that compares with the last release in the same run finds a regression.
 
 use std::fmt;
 use std::path::Path;
@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
 use super::ratio::ComparedFigure;
-use super::results::{PODS_API, Run};
+use super::results::{LAST_RELEASE, PODS_API, Run};
 use super::units::{Unit, significant};
 use crate::measure::Spread;
 
@@ -27,12 +27,12 @@ pub(crate) struct Budgets {
 #[serde(deny_unknown_fields)]
 pub(crate) struct RatioBudget {
     pub(crate) experiment: String,
-    pub(crate) workload: String,
+    /// Without a workload, the budget applies to each one that both servers have run.
+    pub(crate) workload: Option<String>,
     /// The other server.
     over: String,
     compared: ComparedFigure,
     at_most: f64,
-    ceiling: Option<f64>,
     /// What the budget protects.
     why: String,
 }
@@ -46,7 +46,9 @@ pub(crate) struct FigureBudget {
     row: Option<String>,
     column: String,
     at_most: f64,
-    ceiling: Option<f64>,
+    /// Whether the figure is a ratio to the last release.
+    #[serde(default)]
+    against_release: bool,
     why: String,
 }
 
@@ -69,21 +71,25 @@ pub(crate) enum BudgetOutcome {
     ProbablyKept,
     /// The median exceeds the budget, but not every round, or there was only one.
     ProbablyMissed,
-    /// The budget is missed, but its ceiling is not.
-    BelowCeiling,
     Missed,
+    /// A budget that compares with the last release is missed.
+    Regression,
     NotMeasured,
 }
 
 impl BudgetOutcome {
-    fn new(values: &[f64], spread: &Spread, at_most: f64, ceiling: Option<f64>, is_exact: bool) -> Self {
+    fn new(values: &[f64], spread: &Spread, at_most: f64, is_exact: bool) -> Self {
         match (spread.median <= at_most, spread.max <= at_most, spread.min > at_most) {
             (_, true, _) => Self::Kept,
             (true, ..) => Self::ProbablyKept,
-            (_, _, true) if ceiling.is_some_and(|ceiling| spread.min <= ceiling) => Self::BelowCeiling,
             (_, _, true) if values.len() > 1 || is_exact => Self::Missed,
             _ => Self::ProbablyMissed,
         }
+    }
+
+    /// Turns a miss into a regression if the budget compares with the last release.
+    fn against_release_if(self, is_against_release: bool) -> Self {
+        if self == Self::Missed && is_against_release { Self::Regression } else { self }
     }
 }
 
@@ -93,8 +99,8 @@ impl fmt::Display for BudgetOutcome {
             Self::Kept => "kept",
             Self::ProbablyKept => "unclear (noise), probably kept",
             Self::ProbablyMissed => "unclear (noise), probably missed",
-            Self::BelowCeiling => "missed, but no regression",
-            Self::Missed => "MISSED",
+            Self::Missed => "missed",
+            Self::Regression => "REGRESSION",
             Self::NotMeasured => "not measured",
         })
     }
@@ -116,38 +122,52 @@ impl Budgets {
     pub(crate) fn check(&self, run: &Run) -> Vec<Finding> {
         let ratios = self.ratio.iter().filter(|budget| run.experiment(&budget.experiment).is_some());
         let figures = self.figure.iter().filter(|budget| run.experiment(&budget.experiment).is_some());
-        ratios.map(|budget| budget.check(run)).chain(figures.flat_map(|budget| budget.check(run))).collect()
+        ratios
+            .flat_map(|budget| budget.check(run))
+            .chain(figures.flat_map(|budget| budget.check(run)))
+            .collect()
     }
 }
 
 impl RatioBudget {
-    fn check(&self, run: &Run) -> Finding {
-        let Self { experiment, workload, over, compared, at_most, ceiling, why } = self;
-        let compared_name = compared.name();
-        let mut finding = Finding {
-            outcome: BudgetOutcome::NotMeasured,
-            budget: format!(
-                "{experiment}, {workload}: {compared_name} over {over} at most {at_most}{}",
-                with_ceiling(*ceiling)
-            ),
-            measured: None,
+    fn check(&self, run: &Run) -> Vec<Finding> {
+        let Self { experiment, workload, over, compared, at_most, why } = self;
+        let finding = |outcome, workload: &str, measured| Finding {
+            outcome,
+            budget: format!("{experiment}, {workload}: {} over {over} at most {at_most}", compared.name()),
+            measured,
             why: why.clone(),
         };
-        let workload = run.experiment(experiment).and_then(|experiment| experiment.workload(workload));
-        if let Some(ratio) = workload.and_then(|workload| workload.ratio(PODS_API, over, *compared)) {
-            finding.outcome = BudgetOutcome::new(&ratio.rounds, &ratio.spread, *at_most, *ceiling, false);
-            finding.measured = Some(with_range(&ratio.spread, significant));
+
+        let mut findings = Vec::new();
+        let results = run.experiment(experiment).into_iter().flat_map(|experiment| &experiment.workloads);
+        for result in results.filter(|result| workload.as_ref().is_none_or(|id| result.id == *id)) {
+            let Some(ratio) = result.ratio(PODS_API, over, *compared) else { continue };
+            let outcome = BudgetOutcome::new(&ratio.rounds, &ratio.spread, *at_most, false);
+            let measured = with_range(&ratio.spread, significant);
+            findings.push(finding(
+                outcome.against_release_if(over == LAST_RELEASE),
+                &result.id,
+                Some(measured),
+            ));
         }
-        finding
+        if findings.is_empty() {
+            return vec![finding(
+                BudgetOutcome::NotMeasured,
+                workload.as_deref().unwrap_or("each workload"),
+                None,
+            )];
+        }
+        findings
     }
 }
 
 impl FigureBudget {
     fn check(&self, run: &Run) -> Vec<Finding> {
-        let Self { experiment, row, column, at_most, ceiling, why } = self;
+        let Self { experiment, row, column, at_most, against_release, why } = self;
         let finding = |outcome, row: &str, limit: String, measured| Finding {
             outcome,
-            budget: format!("{experiment}, {row}: {column} at most {limit}{}", with_ceiling(*ceiling)),
+            budget: format!("{experiment}, {row}: {column} at most {limit}"),
             measured,
             why: why.clone(),
         };
@@ -158,7 +178,8 @@ impl FigureBudget {
         let findings = figures.filter_map(|figure| {
             let unit: Unit = figure.unit;
             let spread = Spread::of(&figure.values)?;
-            let outcome = BudgetOutcome::new(&figure.values, &spread, *at_most, *ceiling, unit.is_exact());
+            let outcome = BudgetOutcome::new(&figure.values, &spread, *at_most, unit.is_exact())
+                .against_release_if(*against_release);
             let measured = with_range(&spread, |value| unit.format(value));
             Some(finding(outcome, &figure.row, unit.format(*at_most), Some(measured)))
         });
@@ -169,10 +190,6 @@ impl FigureBudget {
         }
         findings
     }
-}
-
-fn with_ceiling(ceiling: Option<f64>) -> String {
-    ceiling.map(|ceiling| format!(", ceiling {ceiling}")).unwrap_or_default()
 }
 
 /// Formats the median, and the range if its ends differ.
@@ -208,12 +225,32 @@ mod tests {
     }
 
     #[test]
+    fn regression_is_a_miss_against_the_last_release_in_every_round() {
+        let mut run = example();
+        let servers =
+            run.experiments.iter_mut().flat_map(|it| &mut it.workloads).flat_map(|it| &mut it.servers);
+        for server in servers.filter(|server| server.server == "tonic") {
+            server.server = LAST_RELEASE.to_owned();
+        }
+        // The ratio of the first workload is 0.5, from 0.4 to 0.6.
+        for (at_most, expected) in [(0.45, BudgetOutcome::ProbablyMissed), (0.35, BudgetOutcome::Regression)]
+        {
+            let budget = format!(
+                "[[ratio]]\nexperiment='compare'\nover='last-release'\ncompared='cpu'\nat_most={at_most}\nwhy='w'"
+            );
+            assert_eq!(toml::from_str::<Budgets>(&budget).unwrap().check(&run)[0].outcome, expected);
+        }
+    }
+
+    #[test]
     fn figure_is_compared_in_its_unit() {
         let outcome = |rest: &str| outcomes(&format!("[[figure]]\nexperiment='cluster'\nwhy='w'\n{rest}"));
         assert_eq!(outcome("column='watches'\nat_most=1"), [BudgetOutcome::Kept, BudgetOutcome::Kept]);
         assert_eq!(outcome("column='watches'\nat_most=0"), [BudgetOutcome::Missed, BudgetOutcome::Missed]);
-        assert_eq!(outcome("column='watches'\nat_most=0\nceiling=1"), [BudgetOutcome::BelowCeiling; 2]);
-        assert_eq!(outcome("column='watches'\nat_most=0\nceiling=0.5"), [BudgetOutcome::Missed; 2]);
+        assert_eq!(
+            outcome("column='watches'\nat_most=0\nagainst_release=true"),
+            [BudgetOutcome::Regression; 2]
+        );
         assert_eq!(outcomes("[[figure]]\nexperiment='not run'\nwhy='w'\ncolumn='CPU'\nat_most=1"), []);
         // Measured once, with 0.1% and 0.2%.
         assert_eq!(

@@ -87,7 +87,7 @@ mod tests {
         for part in [
             "GetPod &lt;1 x 1&gt;",
             "a &lt;reason&gt;",
-            "MISSED",
+            "missed",
             "within noise",
             "width:50.0%",
             "<polyline",

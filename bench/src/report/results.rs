@@ -17,6 +17,8 @@ const FORMAT: u32 = 2;
 
 /// The name of the server under test.
 pub(crate) const PODS_API: &str = "pods-api";
+/// The name of the last release of pods-api, where it takes turns with the other servers.
+pub(crate) const LAST_RELEASE: &str = "last-release";
 
 /// The results of one machine on one day.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
