@@ -2,6 +2,7 @@
 //! [`super::surge`] then uses the same node.
 
 use std::fs;
+use std::os::unix::net::UnixStream;
 
 use pods_api_testnode::programs::HELM_VARIABLE;
 use pods_api_testnode::{Component, NODE_NAME, Options, TEST_IMAGE, TestNode};
@@ -99,6 +100,31 @@ fn chart_is_installed_upgraded_and_uninstalled() {
 
     node.kubectl(&["delete", "pods", "--all", "--grace-period=1", KUBECTL_TIMEOUT]).unwrap();
     super::surge::upgrade_under_load_fails_no_call(&node);
+}
+
+#[test]
+fn broken_upgrade_with_the_defaults_leaves_no_server_until_the_rollback() {
+    if !chart::has_helm() {
+        return;
+    }
+    let Some(node) = super::start(Options::default()) else { return };
+    deployed::load_image(&node);
+    let chart = chart::path();
+    let chart = chart.to_str().unwrap();
+    let is_served = || UnixStream::connect(node.path("/run/pods-api/pods-api.sock")).is_ok();
+    helm_and_wait(&node, &["install", "pods-api", chart]);
+    assert!(is_served());
+
+    helm(&node, &["upgrade", "pods-api", chart, "--set=image.tag=missing,image.pullPolicy=Never"]);
+    eventually("the new pod to lack its image", TIMEOUT, || {
+        json!(super::surge::servers(&node)).to_string().find("ErrImageNeverPull")
+    });
+    assert!(!is_served());
+
+    helm(&node, &["rollback", "pods-api"]);
+    deployed::wait_until_ready(&node);
+    assert!(is_served());
+    expect_checks(&node, &["source/apiserver ok: "]);
 }
 
 /// Revision 1 of the release must have no TLS listener.
