@@ -175,7 +175,8 @@ fn lookup_waits_for_cgroups_processes_and_pods_that_do_not_exist_yet() {
     let waiting = WaitingLookup::start(&server, &["--pid", &pid(&process)]);
     drop(process);
     let reason = waiting.end().unwrap_err();
-    assert!(reason.contains("there is no process"), "{reason}");
+    // The server can look between the kill and the reaping.
+    assert!(reason.contains("there is no process") || reason.contains("has ended"), "{reason}");
 }
 
 #[test]

@@ -62,8 +62,10 @@ fn every_container_is_found_by_its_process_from_its_first_instruction_on() {
                 let start = Instant::now();
                 let answer = ask_at(&server, Key::Pid(pid));
                 // The runtime's own processes come first. They fork in the cgroup, execute nothing, and end
-                // soon, so only kernel events report them.
-                let is_gone = answer.as_ref().is_err_and(|error| error.contains("there is no process"));
+                // soon, so only kernel events report them. The server can look before one is reaped.
+                let is_gone = answer
+                    .as_ref()
+                    .is_err_and(|error| error.contains("there is no process") || error.contains("has ended"));
                 if has_process_events || !is_gone {
                     break (pid, answer, start.elapsed());
                 }
