@@ -73,6 +73,11 @@ impl PodChange {
         if self.kind == ChangeKind::Deleted { Some(&self.record) } else { self.replaced.as_ref() }
     }
 
+    /// The state before the change. `None` unless the pod was modified.
+    pub(crate) fn replaced(&self) -> Option<&Record> {
+        self.replaced.as_deref()
+    }
+
     /// The state after the change. `None` if the pod has left.
     pub fn new_state(&self) -> Option<&Arc<Record>> {
         (self.kind != ChangeKind::Deleted).then_some(&self.record)

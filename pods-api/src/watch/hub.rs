@@ -131,7 +131,7 @@ impl Hub {
         let is_new_mask = !view.mask().is_all() && !registry.contains(&view);
         let taken_mask = if is_new_mask { Some(options.share.take(Resource::Masks)?) } else { None };
         let registration = Arc::new(Registration::new(registry.next_id(), view, options, taken_watch));
-        let view_log = registry.insert(registration.clone(), taken_mask);
+        let view_log = registry.insert(registration.clone(), taken_mask, &state.meter);
         let resumed = after.map(|after| (after, registry.history.clone()));
         drop(registry);
 
@@ -154,7 +154,7 @@ impl Hub {
         };
 
         registration.set_oldest(after.unwrap_or(revision).0);
-        let start = WatchStart::new(content, &view_log, &state.meter);
+        let start = WatchStart::new(content, &view_log);
         Ok(Watcher::new(state.clone(), registration, view_log, reader, start, revision, queue_capacity))
     }
 
@@ -229,6 +229,17 @@ impl Hub {
     #[must_use]
     pub fn view_count(&self) -> usize {
         self.state.registry().view_count()
+    }
+
+    /// The memory that only watches keep.
+    #[must_use]
+    pub fn pinned_bytes(&self) -> u64 {
+        let state = &self.state;
+        let history_bytes = state.stats.history_bytes();
+        let kept_by_others = state.snapshot.load().held_bytes() as u64 + history_bytes;
+        let now = (state.meter.bytes() as u64).saturating_sub(kept_by_others);
+        // The meter also has the pods that the store is about to publish. But only a publication pins memory.
+        now.min(state.stats.pinned_at_publication())
     }
 
     /// The counters of the hub.

@@ -4,7 +4,8 @@
 //! The log is a chain of segments, each with a fixed number of slots. Each slot, and each link to the next
 //! segment, is set once, so reading an entry takes one acquire load. The log itself owns only the newest
 //! segment. Readers own the segment that they are in and, through its links, all later ones. So a segment is
-//! dropped when the slowest reader leaves it.
+//! dropped when the slowest reader leaves it. The newest one stays after all readers have read it, unless the
+//! writer [closes](Log::close_segment) it.
 //!
 //! The slots are `OnceLock`s, so this is safe code. Compared with unsafe cells, appending sets one more flag,
 //! and reading costs nothing more.
@@ -12,9 +13,9 @@
 use std::sync::Arc;
 
 use super::sync::{AtomicU64, LogSlot, Ordering};
-use crate::pod::ArcCell;
+use crate::pod::{ArcCell, ByteMeter, Charge};
 
-/// Number of entries in a segment. Small, because the newest segment stays in memory after all readers have
+/// The most entries in a segment. Small, because the newest segment stays in memory after all readers have
 /// read it.
 #[cfg(not(feature = "loom"))]
 const SEGMENT_ENTRIES: usize = 32;
@@ -28,6 +29,8 @@ pub(super) struct Log<T> {
     /// The number of entries so far. The writer increases it after it has set the entry's slot. Readers use
     /// it only to see how far behind they are.
     appended: AtomicU64,
+    /// Counts the slots of all segments.
+    meter: ByteMeter,
 }
 
 #[derive(Debug)]
@@ -35,7 +38,9 @@ pub(super) struct LogSegment<T> {
     /// The position of the first entry.
     base: u64,
     slots: Box<[LogSlot<T>]>,
+    /// Its `base` is the end of this segment, which can have unused slots.
     next: LogSlot<Arc<Self>>,
+    _charge: Charge,
 }
 
 /// Reads the log from its own position. Each watch has one or two readers.
@@ -46,8 +51,16 @@ pub(super) struct LogReader<T> {
 }
 
 impl<T> Log<T> {
+    /// The memory that an entry needs in the log.
+    pub(super) const SLOT_BYTES: usize = size_of::<LogSlot<T>>();
+
     pub(super) fn new() -> Self {
-        Self { newest: ArcCell::new(LogSegment::new(0)), appended: AtomicU64::new(0) }
+        Self::counted_in(ByteMeter::default())
+    }
+
+    /// Creates a log whose slots count in `meter`.
+    pub(super) fn counted_in(meter: ByteMeter) -> Self {
+        Self { newest: ArcCell::new(LogSegment::new(0, &meter)), appended: AtomicU64::new(0), meter }
     }
 
     /// Appends an entry. Only one thread may call this. A second one would panic in [`LogSlot::set`].
@@ -56,14 +69,29 @@ impl<T> Log<T> {
         let position = self.appended.load(Ordering::Relaxed);
         let mut segment = self.newest.load_full();
         if position - segment.base == SEGMENT_ENTRIES as u64 {
-            let next = Arc::new(LogSegment::new(position));
-            segment.next.set(next.clone());
-            self.newest.store(next.clone());
-            segment = next;
+            segment = self.begin_segment(&segment, position);
         }
         segment.slots[(position - segment.base) as usize].set(entry);
         // Pairs with the acquire load in `appended`: a reader that counts an entry can also read it.
         self.appended.store(position + 1, Ordering::Release);
+    }
+
+    /// Ends the newest segment, so that its entries are dropped as soon as all readers have passed them. Only
+    /// the thread that appends may call this.
+    pub(super) fn close_segment(&self) {
+        let position = self.appended.load(Ordering::Relaxed);
+        let segment = self.newest.load_full();
+        if position > segment.base {
+            self.begin_segment(&segment, position);
+        }
+    }
+
+    /// Links an empty segment to the `last` one, and returns it.
+    fn begin_segment(&self, last: &LogSegment<T>, position: u64) -> Arc<LogSegment<T>> {
+        let next = Arc::new(LogSegment::new(position, &self.meter));
+        last.next.set(next.clone());
+        self.newest.store(next.clone());
+        next
     }
 
     /// Returns the number of entries so far.
@@ -80,8 +108,13 @@ impl<T> Log<T> {
 }
 
 impl<T> LogSegment<T> {
-    fn new(base: u64) -> Self {
-        Self { base, slots: (0..SEGMENT_ENTRIES).map(|_| LogSlot::new()).collect(), next: LogSlot::new() }
+    fn new(base: u64, meter: &ByteMeter) -> Self {
+        Self {
+            base,
+            slots: (0..SEGMENT_ENTRIES).map(|_| LogSlot::new()).collect(),
+            next: LogSlot::new(),
+            _charge: meter.charge(SEGMENT_ENTRIES * Log::<T>::SLOT_BYTES),
+        }
     }
 }
 
@@ -104,11 +137,12 @@ impl<T> LogReader<T> {
 
     /// Returns the entry at the current position. `None` if it has not been appended yet.
     pub(super) fn peek(&mut self) -> Option<&T> {
-        while self.position - self.segment.base >= SEGMENT_ENTRIES as u64 {
-            let next = self.segment.next.get()?.clone();
-            self.segment = next;
+        while let Some(next) = self.segment.next.get()
+            && next.base <= self.position
+        {
+            self.segment = next.clone();
         }
-        self.segment.slots[(self.position - self.segment.base) as usize].get()
+        self.segment.slots.get((self.position - self.segment.base) as usize)?.get()
     }
 
     /// Moves to the next entry.
@@ -198,6 +232,23 @@ mod tests {
     }
 
     #[test]
+    fn closed_segment_is_dropped_when_it_has_been_read() {
+        let entry = Arc::new(());
+        let log = Log::new();
+        let mut reader = log.reader();
+        for count in [1, 0, 5, SEGMENT_ENTRIES, SEGMENT_ENTRIES + 1] {
+            (0..count).for_each(|_| log.append(entry.clone()));
+            log.close_segment();
+            for _ in 0..count {
+                assert!(reader.peek().is_some());
+                reader.advance();
+            }
+            assert!(reader.peek().is_none());
+            assert_eq!(Arc::strong_count(&entry), 1, "after {count} entries");
+        }
+    }
+
+    #[test]
     fn long_chain_of_segments_is_dropped_without_recursion() {
         let log = Log::new();
         let reader = log.reader();
@@ -231,7 +282,12 @@ mod tests {
                 })
             })
             .collect();
-        (0..ENTRIES).for_each(|entry| log.append(entry));
+        for entry in 0..ENTRIES {
+            log.append(entry);
+            if entry.is_multiple_of(41) {
+                log.close_segment();
+            }
+        }
         readers.into_iter().for_each(|reader| reader.join().unwrap());
     }
 }

@@ -1,5 +1,14 @@
 //! Publishes changes to the history and to the logs of all views, and limits the memory that slow watches
 //! keep.
+//!
+//! The limit counts all that only the logs and their watches keep: old states of pods, messages, and the
+//! slots of the logs. Three rules enforce it.
+//!
+//! 1. What only saves time stays within half of the limit. Beyond that, an entry gets no message, so that each
+//!    watch encodes the event when its client is ready for it. The logs then also drop what has been read.
+//! 2. One publication can fill the other half with slots. If that is not enough, the watches of the remaining
+//!    logs end.
+//! 3. While the limit is exceeded, the slowest watches end.
 
 use std::collections::HashMap;
 use std::mem;
@@ -8,8 +17,9 @@ use std::sync::Arc;
 use super::entry::LogEntry;
 use super::history::History;
 use super::hub::HubState;
+use super::log::Log;
 use super::message::EventMessage;
-use super::registry::EndReason;
+use super::registry::{EndReason, ViewLog};
 use super::sync::Ordering;
 use crate::pod::{EventSink, PodChange, Snapshot};
 
@@ -42,18 +52,12 @@ impl EventSink for Publisher {
         // This can free many evicted changes, so it happens without the lock.
         drop(old_start);
 
-        for log in logs.iter() {
-            for change in changes {
-                let message = log.view.event(change).map(EventMessage::into_frame);
-                if let Some(entry) = LogEntry::new(message, change, &self.state.meter) {
-                    log.log.append(entry);
-                }
-            }
-        }
+        let kept_by_others = snapshot.held_bytes() + self.history.bytes;
+        self.append(&logs, changes, kept_by_others);
         // Pairs with the acquire load in `Watcher::next`: all events up to this revision are in the logs.
         self.state.published.store(snapshot.revision().0, Ordering::Release);
 
-        self.limit_pinned_bytes(snapshot);
+        self.limit_pinned_bytes(snapshot, kept_by_others);
         let changed_pods = changes.iter().map(|change| change.record().uid());
         self.state.containers.note_changes(changed_pods.chain(&snapshot.reindexed));
         self.state.metadata.note_changes(snapshot, changes);
@@ -64,9 +68,51 @@ impl EventSink for Publisher {
 }
 
 impl Publisher {
+    /// Appends the changes to each log. `kept_by_others` is the part of the meter that is not pinned.
+    fn append(&self, logs: &[Arc<ViewLog>], changes: &[Arc<PodChange>], kept_by_others: usize) {
+        let meter = &self.state.meter;
+        let half_limit = self.state.max_pinned_bytes / 2;
+        let mut free_slots = half_limit / Log::<LogEntry>::SLOT_BYTES;
+        let mut is_short_of_room = false;
+        for log in logs {
+            for change in changes {
+                // A message has about the size of its pod at most.
+                let has_room = meter.bytes() + change.record().held_bytes() <= kept_by_others + half_limit;
+                let entry = if has_room {
+                    LogEntry::new(log.view.event(change).map(EventMessage::into_frame), change)
+                } else {
+                    is_short_of_room = true;
+                    LogEntry::without_message(&log.view, change)
+                };
+                let Some(mut entry) = entry else { continue };
+
+                if free_slots == 0 {
+                    self.end_watches_of(log);
+                    break;
+                }
+                free_slots -= 1;
+                entry.count_in(meter);
+                log.log.append(entry);
+            }
+        }
+
+        if is_short_of_room {
+            for log in logs {
+                log.log.close_segment();
+            }
+        }
+    }
+
+    /// Ends all watches of a log that will lack events. A watch that opens afterwards has them in its start.
+    fn end_watches_of(&self, log: &ViewLog) {
+        let registry = self.state.registry();
+        for watch in registry.watchers().filter(|watch| watch.view == log.view) {
+            watch.request_end(EndReason::Lagged);
+        }
+    }
+
     /// Measures the memory that only watches keep, and ends slow watches if it is too much.
-    fn limit_pinned_bytes(&self, snapshot: &Snapshot) {
-        let kept_by_others = snapshot.held_bytes() + self.history.bytes;
+    fn limit_pinned_bytes(&self, snapshot: &Snapshot, kept_by_others: usize) {
         let pinned = self.state.meter.bytes().saturating_sub(kept_by_others);
         self.state.stats.set_memory(pinned, self.history.bytes);
         if pinned > self.state.max_pinned_bytes {

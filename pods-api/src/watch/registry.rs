@@ -19,7 +19,7 @@ use super::start_cache::CurrentStartCache;
 use super::sync::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use super::view::View;
 use crate::access::{Peer, Share, Taken};
-use crate::pod::Selector;
+use crate::pod::{ByteMeter, Selector};
 
 /// Why a watch ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -205,13 +205,18 @@ impl Registry {
     }
 
     /// Adds a watch and returns the log of its view. Creates the log for the first watch of a view. `taken`
-    /// is what the view's mask then takes from the caller's share.
-    pub(super) fn insert(&mut self, registration: Arc<Registration>, taken: Option<Taken>) -> Arc<ViewLog> {
+    /// is what the view's mask then takes from the caller's share, and `meter` counts the log's memory.
+    pub(super) fn insert(
+        &mut self,
+        registration: Arc<Registration>,
+        taken: Option<Taken>,
+        meter: &ByteMeter,
+    ) -> Arc<ViewLog> {
         let view = &registration.view;
         if !self.logs.contains_key(view) {
             let log = Arc::new(ViewLog {
                 view: view.clone(),
-                log: Log::new(),
+                log: Log::counted_in(meter.clone()),
                 start_cache: CurrentStartCache::new(),
                 _taken: taken,
             });

@@ -11,7 +11,7 @@ use super::message::EventMessage;
 use super::registry::ViewLog;
 use super::start_cache::StartCache;
 use super::view::Contract;
-use crate::pod::{ByteMeter, PageLayout, Selector, SnapshotCursor};
+use crate::pod::{PageLayout, Selector, SnapshotCursor};
 
 /// The pages of stalled watches may use this fraction of the limit for slow watches, in addition to it.
 const PAGES_SHARE_OF_LIMIT: usize = 16;
@@ -33,8 +33,8 @@ pub(super) enum StartContent {
 }
 
 impl WatchStart {
-    pub(super) fn new(content: StartContent, log: &ViewLog, meter: &ByteMeter) -> Self {
-        let cache = if log.view.mask().is_all() { None } else { Some(log.start_cache.join(meter)) };
+    pub(super) fn new(content: StartContent, log: &ViewLog) -> Self {
+        let cache = if log.view.mask().is_all() { None } else { Some(log.start_cache.join()) };
         Self { content, cache }
     }
 
@@ -74,7 +74,7 @@ impl WatchStart {
             StartContent::Changes(changes) => changes.find_map(|change| {
                 let entry = match cache {
                     Some(cache) => cache.missed(view, &change)?,
-                    None => Arc::new(LogEntry::new(view.event(&change), &change, &hub.meter)?),
+                    None => Arc::new(LogEntry::new(view.event(&change), &change)?),
                 };
                 let kind = entry.kind_for(selector)?;
                 Some((entry.message(view, kind), 1))

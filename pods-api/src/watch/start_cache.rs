@@ -3,7 +3,8 @@
 //! After a restart, a thousand clients may ask for the same fields of the same pods, or miss the same
 //! changes. Each pod and each change is then encoded once, not a thousand times. A message is kept only if
 //! another watch is starting, and the [`CacheBudget`] has room. The messages are dropped when no watch of the
-//! view is starting any more. Until then they also count as memory that slow watches keep.
+//! view is starting any more. They do not count as memory that slow watches keep, or the cache could end the
+//! watches that it serves.
 
 use std::sync::{Arc, Weak};
 
@@ -11,7 +12,7 @@ use super::entry::LogEntry;
 use super::message::EventMessage;
 use super::sync::Mutex;
 use super::view::View;
-use crate::pod::{ArcCell, ByteMeter, Charge, PodChange, PodUid, Record, Revision};
+use crate::pod::{ArcCell, PodChange, PodUid, Record, Revision};
 use crate::util::cache_budget::{CacheBudget, CacheRoom};
 
 /// The messages of one view.
@@ -19,7 +20,6 @@ use crate::util::cache_budget::{CacheBudget, CacheRoom};
 pub(super) struct StartCache {
     added: SharedMap<PodUid, AddedMessage>,
     missed: SharedMap<Revision, MissedEntry>,
-    meter: ByteMeter,
 }
 
 /// The ADDED message of a pod.
@@ -28,7 +28,6 @@ struct AddedMessage {
     /// The revision of the pod's record.
     revision: Revision,
     message: EventMessage,
-    _charge: Charge,
     _room: CacheRoom,
 }
 
@@ -55,14 +54,13 @@ impl CurrentStartCache {
     }
 
     /// Returns the current cache, or creates one if no watch uses it any more.
-    pub(super) fn join(&self, meter: &ByteMeter) -> Arc<StartCache> {
+    pub(super) fn join(&self) -> Arc<StartCache> {
         // The mutex is only held while the pointer is upgraded or replaced.
         let mut current = self.0.lock().expect("no holder panics");
         if let Some(cache) = current.upgrade() {
             return cache;
         }
-        let cache =
-            Arc::new(StartCache { added: SharedMap::new(), missed: SharedMap::new(), meter: meter.clone() });
+        let cache = Arc::new(StartCache { added: SharedMap::new(), missed: SharedMap::new() });
         *current = Arc::downgrade(&cache);
         cache
     }
@@ -77,8 +75,7 @@ impl StartCache {
         }
         let message = view.added(record);
         if let Some(room) = self.room_for(message.len()) {
-            let charge = self.meter.charge(message.len());
-            let cached = AddedMessage { revision, message: message.clone(), _charge: charge, _room: room };
+            let cached = AddedMessage { revision, message: message.clone(), _room: room };
             self.added.insert(record.uid(), cached);
         }
         message
@@ -91,7 +88,7 @@ impl StartCache {
         }
         let message = view.event(change);
         let bytes = message.as_ref().map_or(0, EventMessage::len);
-        let entry = LogEntry::new(message, change, &self.meter).map(Arc::new);
+        let entry = LogEntry::new(message, change).map(Arc::new);
         if let Some(room) = self.room_for(bytes) {
             self.missed.insert(&change.revision(), MissedEntry { entry: entry.clone(), _room: room });
         }

@@ -33,8 +33,7 @@ impl HubStats {
     }
 
     /// Memory that only watches used at the last publication.
-    #[must_use]
-    pub fn pinned_bytes(&self) -> u64 {
+    pub(super) fn pinned_at_publication(&self) -> u64 {
         self.pinned_bytes.load(Ordering::Relaxed)
     }
 

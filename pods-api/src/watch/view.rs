@@ -2,7 +2,8 @@
 //!
 //! A [`View`] consists of the service that the client called, its field mask, and whether events have
 //! revisions. Watches with equal views share a log and all its messages. Messages with whole pods are slices
-//! of the pod's record. Messages with selected fields are encoded once for each change.
+//! of the pod's record. Messages with selected fields are encoded once for each change, if there is room to
+//! keep them.
 
 use bytes::Bytes;
 use pods_api_proto::v1alpha1::EventType;
@@ -85,9 +86,18 @@ impl View {
     /// Returns the message for a change, for clients whose selector does not make it another event. `None` if
     /// no field of this view has changed.
     pub(super) fn event(&self, change: &PodChange) -> Option<EventMessage> {
-        let is_hidden = change.kind() == ChangeKind::Modified
-            && change.old_state().is_some_and(|old| self.is_same(old, change.record()));
-        (!is_hidden).then(|| self.message(change.kind(), change, Some(change.revision())))
+        if self.hides(change) {
+            return None;
+        }
+        Some(self.message(change.kind(), change, Some(change.revision())))
+    }
+
+    /// Whether a change modifies no field of this view.
+    pub(super) fn hides(&self, change: &PodChange) -> bool {
+        match change.replaced() {
+            Some(old) => self.is_same(old, change.record()),
+            None => false,
+        }
     }
 
     /// Returns the message for a change that is an event of this `kind` for the client. With `revision`, the

@@ -114,13 +114,16 @@ impl Watcher {
     /// Reads new events from the log. The worker calls this after each publication, even if the client does
     /// not read. If there are no new events, it takes two loads.
     pub fn fill(&mut self) {
-        self.end_if_requested();
-        let Some(mut tail) = self.tail.take() else { return };
-        let keeps_reading = self.read_events(&mut tail);
-        if keeps_reading {
-            self.tail = Some(tail);
+        if let Some(mut tail) = self.tail.take() {
+            let keeps_reading = self.read_events(&mut tail);
+            if keeps_reading {
+                self.tail = Some(tail);
+            }
+            self.registration.counters.pending.store(self.pending() as u64, Ordering::Relaxed);
         }
-        self.registration.counters.pending.store(self.pending() as u64, Ordering::Relaxed);
+        // This comes last, because the publisher asks for the end before it leaves events out of a log. A
+        // watch that has read a later entry sees the request, and so never sends an event after the gap.
+        self.end_if_requested();
     }
 
     /// Counts the watch as dropped. For a watch that is closed because its client does not read.

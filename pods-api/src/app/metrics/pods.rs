@@ -25,8 +25,8 @@ pub(crate) fn watch(scrape: &mut Scrape<'_>, hub: &Hub) -> fmt::Result {
     )?;
     scrape.gauge(
         "pods_api_watch_pinned_bytes",
-        "Bytes that watchers had not read at the latest change. Can be above zero although no watcher is behind",
-        stats.pinned_bytes(),
+        "Memory for the events of watches. Can be above zero although no watcher is behind",
+        hub.pinned_bytes(),
     )?;
     scrape.counter(
         "pods_api_watchers_cut_for_memory",

@@ -98,9 +98,10 @@ fn slowest_watches_end_when_too_much_memory_is_pinned() {
         }
     }
     let cut_at = cut_at.expect("the stalled watches have ended");
-    // Each event keeps 20 kB: the pod, and the frame that contains it. So 15 events are 300 kB.
-    assert!((12..20).contains(&cut_at), "the watches ended after {cut_at} events");
-    assert!(node.hub.stats().pinned_bytes() < 1_000_000, "the memory of 200 events is free");
+    // Up to 150 kB, each event keeps 20 kB: the pod, and the frame that contains it. After that, it keeps the pod
+    // and a segment of 3 kB. So 19 events are 300 kB.
+    assert!((15..23).contains(&cut_at), "the watches ended after {cut_at} events");
+    assert!(node.hub.pinned_bytes() < 300_000, "the memory of 200 events is free");
     for client in &mut stalled {
         assert_eq!(client.drain(), Some(EndReason::Lagged));
         assert!(client.events.is_empty());
@@ -164,6 +165,89 @@ fn messages_with_selected_fields_count_as_pinned() {
     // Each of the 100 events keeps the label twice: in the record and in the message.
     let kept = node.meter.bytes() / 10_000;
     assert!((200..210).contains(&kept), "{kept} copies of the label are kept");
+}
+
+/// Opens a watch with a wide mask that differs for each `number`.
+fn wide_watch(node: &Node, number: usize) -> Client {
+    let mask = format!("metadata.generation,metadata.labels,metadata.annotations.`key-{number}`");
+    let view = View::new(Contract::V1alpha1, &Mask::parse(&mask).unwrap());
+    Client::new(node.hub.subscribe(view, WatchOptions::default()).unwrap())
+}
+
+fn stage_wide_pod(node: &mut Node, uid: &str, bytes: usize) {
+    node.stage_as(uid, PodSketch::new(uid).label("key", &"v".repeat(bytes)));
+}
+
+#[test]
+fn relist_is_not_copied_for_each_mask_beyond_the_limit() {
+    const LIMIT: usize = 1 << 20;
+    let mut node = Node::new(LIMIT);
+    let mut clients = [0, 1, 2].map(|number| wide_watch(&node, number));
+    clients.iter_mut().for_each(|client| assert_eq!(client.drain(), None));
+    (0..200).for_each(|number| stage_wide_pod(&mut node, &format!("{number:03}"), 10_000));
+    node.publish();
+
+    let pinned = node.meter.bytes() - node.kept_bytes();
+    assert!((LIMIT / 3..LIMIT).contains(&pinned), "{pinned} bytes");
+    assert_eq!(node.hub.pinned_bytes(), pinned as u64);
+    for client in &mut clients {
+        assert_eq!(client.drain(), None);
+        assert_eq!(client.events, expected_events(&node.events, client.since));
+    }
+    drop(clients);
+    assert_eq!(node.hub.pinned_bytes(), 0, "without a further change");
+}
+
+#[test]
+fn events_that_all_masks_have_read_stay_within_the_limit() {
+    const LIMIT: usize = 8 << 20;
+    let mut node = Node::new(LIMIT);
+    stage_wide_pod(&mut node, "big", 12_000);
+    node.publish();
+    let mut clients: Vec<_> = (0..256).map(|number| wide_watch(&node, number)).collect();
+    for _ in 0..10 {
+        node.put("big");
+        let pinned = node.meter.bytes() - node.kept_bytes();
+        assert!(pinned <= LIMIT, "{pinned} bytes");
+        clients.iter_mut().for_each(|client| assert_eq!(client.drain(), None));
+    }
+    assert!(clients.iter().all(|client| client.events == expected_events(&node.events, client.since)));
+}
+
+#[test]
+fn watches_end_if_the_slots_of_one_publication_exceed_the_limit_and_then_sync() {
+    const LIMIT: usize = 200_000;
+    let mut node = Node::new(LIMIT);
+    let mut clients: Vec<_> = (0..8).map(|number| wide_watch(&node, number)).collect();
+    clients.iter_mut().for_each(|client| assert_eq!(client.drain(), None));
+    (0..400).for_each(|number| node.stage(&format!("{number:03}")));
+    node.publish();
+    assert!(node.meter.bytes() - node.kept_bytes() <= LIMIT);
+
+    node.put("000");
+    for (number, client) in clients.iter_mut().enumerate() {
+        if let Some(reason) = client.drain() {
+            assert_eq!((reason, client.events.len()), (EndReason::Lagged, 0));
+            *client = wide_watch(&node, number);
+            assert_eq!(client.drain(), None);
+        }
+        assert_eq!(client.state, node.list());
+    }
+    assert!((1..8).contains(&node.hub.stats().cut_for_memory()));
+}
+
+#[test]
+fn messages_that_syncs_share_do_not_end_them() {
+    let mut node = Node::new(300_000);
+    (0..100).for_each(|number| stage_wide_pod(&mut node, &format!("{number:03}"), 10_000));
+    node.publish();
+    let mut clients = [(); 2].map(|()| wide_watch(&node, 0));
+    clients[0].take(90);
+    node.put("000");
+    for client in &mut clients {
+        assert_eq!(client.drain(), None);
+        assert_eq!(client.state, node.list());
+    }
 }
 
 #[test]

@@ -45,7 +45,11 @@ fn loom_reader_follows_the_writer_across_segments() {
         let mut reader = log.reader();
         let writer = {
             let log = log.clone();
-            spawn(move || (1..5).for_each(|entry| log.append(entry)))
+            spawn(move || {
+                (1..3).for_each(|entry| log.append(entry));
+                log.close_segment();
+                (3..5).for_each(|entry| log.append(entry));
+            })
         };
         let mut seen = Vec::new();
         for _ in 0..2 {
