@@ -2,8 +2,9 @@
 //!
 //! Each resource has a limit for all callers together, and a lower one for each caller. Code that serves a
 //! caller takes what it needs from the caller's [`Share`], and returns it by dropping the [`Taken`]. So a
-//! caller that has used up its share does not affect the others. A connection looks up the share once, under
-//! a lock. Taking and returning are atomic additions.
+//! caller that has used up its share does not affect the others. One answer can exceed a share, so each caller
+//! counts with at most its share in the total. A connection looks up the share once, under a lock. Taking and
+//! returning are atomic additions.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -43,6 +44,7 @@ struct Totals {
     server_limits: [usize; Resource::ALL.len()],
     /// The limits for each caller.
     caller_limits: [usize; Resource::ALL.len()],
+    /// The sum of what the callers use, each up to its limit.
     held: [AtomicUsize; Resource::ALL.len()],
     /// How often each limit was reached, by [`Scope`].
     times_exhausted: [[AtomicU64; 2]; Resource::ALL.len()],
@@ -108,7 +110,7 @@ impl Shares {
         kinds.iter().fold(0, |sum, kind| sum.saturating_add(self.totals.server_limits[*kind as usize]))
     }
 
-    /// How much of a resource all callers together use.
+    /// How much of a resource all callers together use, each up to its share.
     pub fn held(&self, resource: Resource) -> usize {
         self.totals.held[resource as usize].load(Ordering::Relaxed)
     }
@@ -239,19 +241,24 @@ fn add_one(held: &AtomicUsize, limit: usize) -> bool {
 }
 
 impl Taken {
-    /// Changes the amount. It can exceed the limits, because memory that is in use must be counted. Call
-    /// [`Taken::check`] before using more.
+    /// Changes the amount. It can exceed the caller's limit, because memory that is in use must be counted.
+    /// Call [`Taken::check`] before using more.
     pub fn set(&mut self, amount: usize) {
         if amount == self.amount {
             return;
         }
         let index = self.resource as usize;
-        for held in [&self.share.held[index], &self.share.totals.held[index]] {
-            if amount > self.amount {
-                held.fetch_add(amount - self.amount, Ordering::Relaxed);
-            } else {
-                held.fetch_sub(self.amount - amount, Ordering::Relaxed);
-            }
+        let (own, total) = (&self.share.held[index], &self.share.totals.held[index]);
+        let limit = self.share.totals.caller_limits[index];
+        let within_limit = |low: usize, high: usize| high.min(limit) - low.min(limit);
+        if amount > self.amount {
+            let added = amount - self.amount;
+            let before = own.fetch_add(added, Ordering::Relaxed);
+            total.fetch_add(within_limit(before, before + added), Ordering::Relaxed);
+        } else {
+            let returned = self.amount - amount;
+            let before = own.fetch_sub(returned, Ordering::Relaxed);
+            total.fetch_sub(within_limit(before - returned, before), Ordering::Relaxed);
         }
         self.amount = amount;
     }
@@ -362,10 +369,28 @@ mod tests {
         bytes.set(10_000);
         assert_eq!(bytes.check().unwrap_err().scope, Scope::Peer);
         let other = shares.of(&caller(2)).take_none(Resource::Bytes);
-        assert_eq!(other.check().unwrap_err().scope, Scope::Server);
+        assert_eq!((other.check(), shares.held(Resource::Bytes)), (Ok(()), 250));
         bytes.set(100);
-        assert_eq!((bytes.check(), other.check()), (Ok(()), Ok(())));
+        assert_eq!((bytes.check(), shares.held(Resource::Bytes)), (Ok(()), 100));
         drop(bytes);
+        assert_eq!(shares.held(Resource::Bytes), 0);
+    }
+
+    #[test]
+    fn only_four_callers_beyond_their_shares_reach_the_limit_for_all() {
+        let shares = shares();
+        let other = shares.of(&caller(9));
+        let mut answers = Vec::new();
+        for uid in 0..4 {
+            assert_eq!(other.check(Resource::Bytes), Ok(()), "beside {uid} callers");
+            for amount in [200, 10_000] {
+                let mut answer = shares.of(&caller(uid)).take_none(Resource::Bytes);
+                answer.set(amount);
+                answers.push(answer);
+            }
+        }
+        assert_eq!(other.check(Resource::Bytes).unwrap_err().scope, Scope::Server);
+        drop(answers);
         assert_eq!(shares.held(Resource::Bytes), 0);
     }
 

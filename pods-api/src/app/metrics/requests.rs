@@ -126,7 +126,7 @@ pub(crate) fn refusals(scrape: &mut Scrape<'_>, refusals: &RefusalLog) -> fmt::R
 pub(crate) fn shares(scrape: &mut Scrape<'_>, shares: &Shares, closed_at_once: u64) -> fmt::Result {
     scrape.gauges(
         "pods_api_held",
-        "Resources that callers use now; bytes are those of unfinished requests and unread responses",
+        "Resources that callers use now; bytes are those of unfinished requests and unread responses, up to each caller's share",
         Resource::ALL.map(|resource| ([("resource", resource.as_str())], shares.held(resource))),
     )?;
     scrape.counter(

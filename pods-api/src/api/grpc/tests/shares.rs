@@ -153,6 +153,17 @@ fn unread_answers_are_bounded_for_each_caller() {
 }
 
 #[test]
+fn unread_list_beyond_the_whole_limit_locks_out_only_its_caller() {
+    let node = node(ResourceLimits { bytes: PODS * 50_000, ..ResourceLimits::default() });
+    let mut slow = node.connect(GREEDY);
+    slow.send(&settings(&[(4, 0)]));
+    slow.call(1, LIST, &[]);
+    slow.call(3, LIST, &[]);
+    assert_eq!((slow.open_streams(), slow.answer(3).status().0), (1, "8"));
+    assert_is_served(&node, HONEST);
+}
+
+#[test]
 fn connections_beyond_the_share_receive_the_reason() {
     let node = node(ResourceLimits { connections: 8, ..ResourceLimits::default() });
     let _open = [(); 2].map(|()| node.connect(GREEDY));
