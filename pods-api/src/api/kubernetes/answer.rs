@@ -16,7 +16,7 @@ use super::counters::{KubernetesRequestCounters, RequestKind, RequestTimer};
 use super::discovery;
 use super::form::{Encoding, Form};
 use super::format::PodFormat;
-use super::list::{BrokenList, ListClient, PodList};
+use super::list::PodList;
 use super::mirrors::Mirrors;
 use super::open_watch::{OpenWatch, WatchDescription};
 use super::options::{ListOptions, WatchParameters};
@@ -24,6 +24,7 @@ use super::publications::WatchNotifier;
 use super::request::{ApiRequest, Document};
 use super::status::KubernetesStatus;
 use super::timeline::{NotInHistory, PodKey, PodTimeline};
+use super::unsent::{BrokenList, ListClient};
 use super::upgrade::asks_for_web_socket;
 use super::watch::PodWatch;
 use crate::access::Resource;
@@ -231,7 +232,8 @@ impl KubernetesApi {
         let open = OpenWatch::new(&self.service.hub, self.requests.clone(), taken, description);
 
         let publications = self.notifier.subscribe();
-        let watch = PodWatch::new(self.timeline.clone(), publications, parameters, selection, format, open)
+        let (timeline, client) = (self.timeline.clone(), self.list_client(caller));
+        let watch = PodWatch::new(timeline, publications, parameters, selection, format, open, client)
             .filtered_by(mirrors)
             .ending_with(ends_with);
         let events = stream::unfold(watch, async |mut watch| {

@@ -200,5 +200,5 @@ impl MirrorFilter {
 }
 
 fn records(step: &Step) -> impl Iterator<Item = &Arc<Record>> {
-    step.pods_after(None).map(|(_, pod)| &pod.record)
+    step.iter().map(|pod| &pod.record)
 }

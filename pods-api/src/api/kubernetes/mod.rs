@@ -29,6 +29,7 @@ mod server;
 pub(crate) mod status;
 pub(crate) mod timeline;
 pub mod tokens;
+mod unsent;
 pub(crate) mod upgrade;
 mod watch;
 pub(crate) mod watch_timer;

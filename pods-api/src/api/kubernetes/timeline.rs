@@ -6,9 +6,9 @@
 //! the pod of that name again.
 //!
 //! The timeline is a list of steps. Each has one event, and the state of all pods after this event. The steps
-//! share nearly all memory. A watch stores only a revision, and looks up the step with this revision for each
-//! pod that it sends. So a watch that is not read keeps no pod in memory; if it is too slow, its step is
-//! evicted and it ends. A list takes its pods from one step, and keeps them itself.
+//! share nearly all memory. A watch stores only a revision, and looks up the next step for each event that it
+//! sends. So a watch that is not read keeps no event in memory; if it is too slow, its step is evicted and it
+//! ends. A list, and a watch that begins with all pods, take their pods from one step, and keep them.
 //!
 //! The store's thread appends steps, see [`Recorder`]. All other threads read them without waiting.
 

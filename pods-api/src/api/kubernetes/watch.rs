@@ -3,7 +3,8 @@
 //!
 //! A watch is a position in the timeline. It takes the next event when the client has read the last one, so
 //! it keeps no events in memory. If the timeline no longer has the position, the client gets the error
-//! `Expired` and lists again.
+//! `Expired` and lists again. The initial pods are kept as those of a list are, so a watch can expire only
+//! after them, unless the caller's share is used up.
 //!
 //! That error is an event, as from the API server. Some clients repeat a request with the HTTP status 410 for
 //! ever.
@@ -20,8 +21,9 @@ use super::publications::Publications;
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
 use super::timeline::{NotInHistory, PodKey, PodTimeline, Steps};
+use super::unsent::{ListClient, UnsentPods};
 use super::watch_timer::WatchTimer;
-use crate::pod::{ChangeKind, Record, Revision};
+use crate::pod::{ChangeKind, Revision};
 use crate::service::Selection;
 
 /// An open watch.
@@ -46,9 +48,9 @@ pub(super) struct PodWatch {
 
 #[derive(Debug)]
 enum WatchProgress {
-    /// Sends the pods of the step at `revision`, the next one after `last`.
+    /// Sends the selected pods of the step at `revision`.
     InitialPods {
-        last: Option<PodKey>,
+        unsent: UnsentPods,
         marks_end: bool,
     },
     Live,
@@ -65,11 +67,16 @@ impl PodWatch {
         selection: Selection,
         format: PodFormat,
         open: OpenWatch,
+        client: ListClient,
     ) -> Self {
-        let newest = timeline.load().newest().revision;
+        let newest = timeline.load().newest().clone();
         let (progress, revision) = match parameters.start {
-            StartAt::AllPods { marks_end } => (WatchProgress::InitialPods { last: None, marks_end }, newest),
-            StartAt::Newest => (WatchProgress::Live, newest),
+            StartAt::AllPods { marks_end } => {
+                let pods = newest.iter().filter(|pod| selection.selects(&pod.record)).cloned().collect();
+                let unsent = UnsentPods::new(&timeline, newest.revision, pods, client);
+                (WatchProgress::InitialPods { unsent, marks_end }, newest.revision)
+            }
+            StartAt::Newest => (WatchProgress::Live, newest.revision),
             StartAt::After(revision) => (WatchProgress::Live, revision),
         };
         open.set_revision(revision);
@@ -148,8 +155,7 @@ impl PodWatch {
     /// Returns the next event that the timeline has for this client. `None` if there is none yet, or the
     /// watch has ended.
     fn take_next(&mut self) -> Result<Option<Bytes>, NotInHistory> {
-        let steps = self.timeline.load();
-        if let Some(event) = self.take_initial_event(&steps)? {
+        if let Some(event) = self.take_initial_event()? {
             return Ok(Some(event));
         }
         if !matches!(self.progress, WatchProgress::Live) {
@@ -157,6 +163,7 @@ impl PodWatch {
         }
         self.open.set_synced();
 
+        let steps = self.timeline.load();
         if let Some(event) = self.take_correction(&steps) {
             return Ok(Some(event));
         }
@@ -165,15 +172,16 @@ impl PodWatch {
 
     /// Returns the event of the next initial pod. After the last one, makes the watch live, and returns the
     /// bookmark that marks their end if the client wants it. `None` if no initial event is left.
-    fn take_initial_event(&mut self, steps: &Steps) -> Result<Option<Bytes>, NotInHistory> {
-        let WatchProgress::InitialPods { last, marks_end } = &mut self.progress else { return Ok(None) };
+    fn take_initial_event(&mut self) -> Result<Option<Bytes>, NotInHistory> {
+        let WatchProgress::InitialPods { unsent, marks_end } = &self.progress else { return Ok(None) };
         let marks_end = *marks_end;
 
         let is_withheld =
-            |record: &Record| self.filter.as_ref().is_some_and(|filter| filter.withholds(record));
-        let is_sent = |record: &Record| self.selection.selects(record) && !is_withheld(record);
-        if let Some(pod) = steps.at(self.revision)?.next_pod(last, is_sent) {
-            return Ok(Some(self.event(ChangeKind::Added, pod)));
+            |pod: &ServedPod| self.filter.as_ref().is_some_and(|filter| filter.withholds(&pod.record));
+        let next = unsent.read(|pods| std::iter::from_fn(|| pods.pop_front()).find(|pod| !is_withheld(pod)));
+        // A list breaks off only after the timeline has evicted its revision.
+        if let Some(pod) = next.map_err(|_| NotInHistory(self.revision))? {
+            return Ok(Some(self.event(ChangeKind::Added, &pod)));
         }
 
         self.progress = WatchProgress::Live;
@@ -260,7 +268,9 @@ mod tests {
         let format = PodFormat::new(Form::Pod);
         let notifier = WatchNotifier::new();
         let selection = Selection::everything();
-        let mut watch = PodWatch::new(timeline, notifier.subscribe(), parameters, selection, format, open);
+        let client = ListClient { share: crate::access::Share::alone(), report: Box::new(drop) };
+        let mut watch =
+            PodWatch::new(timeline, notifier.subscribe(), parameters, selection, format, open, client);
         for _ in 0..2 {
             assert!(watch.timer.next_bookmark.unwrap() <= Instant::now() + Duration::from_secs(60));
             // Let the minute be over.

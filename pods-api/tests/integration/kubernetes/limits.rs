@@ -99,13 +99,15 @@ fn watch_of_a_client_that_does_not_read_expires() {
     assert_eq!(stalled.event(), None);
 }
 
-/// A client reads the first bytes of a list. Then its last pod changes more often than the history reaches
-/// back.
+/// A client reads the first bytes of a list, and of a streaming list. Then their last pod changes more often
+/// than the history reaches back.
 #[test]
 fn slow_list_is_whole_unless_it_keeps_more_than_the_share() {
     let large = |uid: &str, name: &str, generation: usize, bytes: usize| {
         manifest(uid, name, &format!("g{generation}")).replace("main:1", &"x".repeat(bytes))
     };
+    let streaming =
+        "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
     for (limit, is_whole) in [("256MiB", true), ("2MiB", false)] {
         let mut setup = setup().argument(&format!("--max-pinned-bytes={limit}"));
         // These pods fill the buffers of the connection.
@@ -117,6 +119,7 @@ fn slow_list_is_whole_unless_it_keeps_more_than_the_share() {
         let server = setup.manifest("web.json", &large(WEB, "web", 0, 1 << 20)).start();
         let socket = server.kubernetes_socket();
         let slow = get(&socket, "/api/v1/pods");
+        let mut streamed = get(&socket, &format!("/api/v1/pods{streaming}"));
         let mut watch = get(&socket, "/api/v1/pods?watch=1&fieldSelector=metadata.name%3Dweb-node-1");
         assert_eq!(watch.event_of("web-node-1"), "ADDED");
         for generation in 1..=10 {
@@ -126,9 +129,16 @@ fn slow_list_is_whole_unless_it_keeps_more_than_the_share() {
 
         if is_whole {
             assert_eq!(slow.json()["items"][3]["metadata"]["labels"]["note"], "g0");
+            let events = [(); 5].map(|()| streamed.event().unwrap());
+            assert_eq!(events[3].1["metadata"]["labels"]["note"], "g0", "{}", events[3].0);
+            assert_eq!(events[4].0, "BOOKMARK");
         } else {
             server.wait_for_log("a list of pods broke off");
-            assert_eq!(server.metric("pods_api_kubernetes_broken_lists_total"), Some(1.0));
+            eventually("both lists to break off", TIMEOUT, || {
+                (server.metric("pods_api_kubernetes_broken_lists_total") == Some(2.0)).then_some(())
+            });
+            let (_, last) = std::iter::from_fn(|| streamed.event()).last().unwrap();
+            assert_eq!(last["reason"], "Expired");
         }
     }
 }

@@ -1,7 +1,6 @@
 //! One event with the state of all pods after it, and how each client sees them.
 
 use std::cmp::Ordering;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -29,7 +28,7 @@ pub(crate) struct Step {
     pub(crate) old: Option<Arc<ServedPod>>,
     pub(crate) new: Option<Arc<ServedPod>>,
     /// Pods that were added together share one map. So unless this is the newest step, the map can have pods
-    /// of later revisions, which [`Step::pods_after`] leaves out.
+    /// of later revisions, which [`Step::iter`] leaves out.
     pub(crate) pods: PodsByName,
 }
 
@@ -86,24 +85,8 @@ impl Step {
         }
     }
 
-    /// Iterates over the pods after `last`. `None` is the start.
-    pub(crate) fn pods_after<'a>(
-        &'a self,
-        last: Option<&PodKey>,
-    ) -> impl Iterator<Item = (&'a PodKey, &'a Arc<ServedPod>)> + use<'a> {
-        self.pods
-            .range::<_, PodKey>((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
-            .filter(|(_, pod)| pod.revision <= self.revision)
-    }
-
-    /// Returns the first selected pod after `last`, and stores its key there. `None` in `last` is the start.
-    pub(crate) fn next_pod(
-        &self,
-        last: &mut Option<PodKey>,
-        is_selected: impl Fn(&Record) -> bool,
-    ) -> Option<&Arc<ServedPod>> {
-        let (key, pod) = self.pods_after(last.as_ref()).find(|(_, pod)| is_selected(&pod.record))?;
-        *last = Some(key.clone());
-        Some(pod)
+    /// Iterates over the pods that exist after this step.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<ServedPod>> {
+        self.pods.values().filter(|pod| pod.revision <= self.revision)
     }
 }

@@ -59,7 +59,7 @@ impl Steps {
     pub(super) fn states(&self) -> impl Iterator<Item = &Arc<ServedPod>> {
         let oldest = &self.steps[0];
         let later = self.steps.iter().skip(1).flat_map(|step| step.old.iter().chain(&step.new));
-        oldest.pods_after(None).map(|(_, pod)| pod).chain(&oldest.old).chain(later)
+        oldest.iter().chain(&oldest.old).chain(later)
     }
 
     /// The index of the first step after `revision`, which is at least 1.

@@ -101,10 +101,7 @@ fn pods_are_sorted_by_name_and_found_at_each_revision() {
     assert_eq!(store.uids(), ["u-1", "u-2"]);
     let timeline = store.timeline.load();
     let step = timeline.at(Revision(103)).unwrap();
-    let (mut uids, mut last) = (Vec::new(), None);
-    while let Some(pod) = step.next_pod(&mut last, |_| true) {
-        uids.push(pod.record.uid().as_str());
-    }
+    let uids: Vec<_> = step.iter().map(|pod| pod.record.uid().as_str()).collect();
     assert_eq!(uids, ["u-3", "u-1", "u-2"]);
 }
 
@@ -200,5 +197,5 @@ fn pods_that_are_added_together_share_a_map_and_appear_one_by_one() {
     let steps = store.timeline.load();
     let step = steps.at(Revision(102)).unwrap();
     assert!(step.pods.ptr_eq(&steps.newest().pods));
-    assert!(step.pods_after(None).map(|(key, _)| key.name.as_str()).eq(["a", "c"]));
+    assert!(step.iter().map(|pod| pod.record.name().as_str()).eq(["a", "c"]));
 }

@@ -11,7 +11,8 @@ use crate::access::{PeerKey, RateConfig, Resource, ResourceLimits, Shares};
 use crate::api::kubernetes::connection::STALL_TIMEOUT;
 use crate::api::kubernetes::form::Form;
 use crate::api::kubernetes::format::PodFormat;
-use crate::api::kubernetes::list::{BrokenList, ListClient, PodList};
+use crate::api::kubernetes::list::PodList;
+use crate::api::kubernetes::unsent::{BrokenList, ListClient};
 use crate::service::Selection;
 
 const POD_BYTES: usize = 100 << 10;
