@@ -1,7 +1,6 @@
 //! What the source of the API server knows about the cluster, besides the pods.
 
-use std::collections::BTreeSet;
-
+use imbl::OrdSet;
 use tokio::sync::watch;
 
 use super::{Namespace, NodeUid};
@@ -14,7 +13,7 @@ pub(crate) struct ClusterFacts {
     pub(crate) node_uid: Option<NodeUid>,
     /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the
     /// first list.
-    pub(crate) namespaces: Option<BTreeSet<Namespace>>,
+    pub(crate) namespaces: Option<OrdSet<Namespace>>,
     pub(crate) feed: PodFeed,
     /// The source has sent all changes of pods up to this resource version. 0 before the first list. Its
     /// changes wake no reader.

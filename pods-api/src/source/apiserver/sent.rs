@@ -2,7 +2,9 @@
 //!
 //! The store ignores a pod that has not changed, so the source can send a pod again at any time.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
+
+use imbl::OrdSet;
 
 use super::api_pod::{ApiObject, ApiPod};
 use crate::pod::{Namespace, PodUid, SourceId, SourcePod, Update, has_kubelet_status};
@@ -12,8 +14,38 @@ use crate::wire::PodView;
 #[derive(Debug, Default)]
 pub(super) struct SentApiPods {
     pods: HashMap<PodUid, ApiObject>,
-    /// Whether the namespaces of the pods may have changed since they were last taken.
-    are_namespaces_due: bool,
+    namespaces: NamespaceCounts,
+}
+
+/// The namespaces of the pods. The cost of a change does not depend on the number of pods.
+#[derive(Debug, Default)]
+struct NamespaceCounts {
+    pods: HashMap<Namespace, usize>,
+    /// The keys of `pods`. Clones share its memory.
+    names: OrdSet<Namespace>,
+    /// Whether the names may have changed since they were last taken.
+    is_due: bool,
+}
+
+impl NamespaceCounts {
+    fn add(&mut self, namespace: &Namespace) {
+        let pods = self.pods.entry(namespace.clone()).or_default();
+        *pods += 1;
+        if *pods == 1 {
+            self.names.insert(namespace.clone());
+            self.is_due = true;
+        }
+    }
+
+    fn remove(&mut self, namespace: &Namespace) {
+        let Some(pods) = self.pods.get_mut(namespace) else { return };
+        *pods -= 1;
+        if *pods == 0 {
+            self.pods.remove(namespace);
+            self.names.remove(namespace);
+            self.is_due = true;
+        }
+    }
 }
 
 impl SentApiPods {
@@ -22,15 +54,13 @@ impl SentApiPods {
     }
 
     /// Returns the namespaces of the pods, or `None` if they cannot have changed since the last call.
-    pub(super) fn take_namespaces(&mut self) -> Option<BTreeSet<Namespace>> {
-        if !self.are_namespaces_due {
-            return None;
-        }
-        self.are_namespaces_due = false;
-        Some(self.pods.values().map(|pod| pod.namespace.clone()).collect())
+    pub(super) fn take_namespaces(&mut self) -> Option<OrdSet<Namespace>> {
+        let is_due = std::mem::take(&mut self.namespaces.is_due);
+        is_due.then(|| self.namespaces.names.clone())
     }
 
-    /// Starts with pods that an earlier process saved.
+    /// Starts with pods that an earlier process saved. Their namespaces do not count, because a list comes
+    /// before any change.
     pub(super) fn restore(&mut self, pods: Vec<SourcePod>) -> Update {
         for pod in &pods {
             // An unreadable pod has no annotations. The store rejects and reports it.
@@ -60,15 +90,15 @@ impl SentApiPods {
         if self.pods.get(&pod.uid)?.uid != pod.object.uid {
             return None;
         }
-        self.pods.remove(&pod.uid);
-        self.are_namespaces_due = true;
+        let deleted = self.pods.remove(&pod.uid)?;
+        self.namespaces.remove(&deleted.namespace);
         Some(Update::Changes { source: SourceId::ApiServer, pods: Vec::new(), gone: vec![pod.uid.clone()] })
     }
 
     /// Replaces all pods with those of a list.
     pub(super) fn replace(&mut self, mut pods: Vec<ApiPod>) -> Update {
         let before = std::mem::take(&mut self.pods);
-        self.are_namespaces_due = true;
+        self.namespaces = NamespaceCounts { is_due: true, ..NamespaceCounts::default() };
         // If several pods have the same UID, the first one is accepted. So pods of the API server come before
         // mirror pods, then those with a status of the kubelet, and then those that were accepted before.
         pods.sort_by_cached_key(|pod| {
@@ -102,10 +132,53 @@ impl SentApiPods {
                 return None;
             }
         }
-        let replaced = self.pods.insert(pod.uid.clone(), pod.object.clone());
-        if replaced.is_none_or(|replaced| replaced.namespace != pod.object.namespace) {
-            self.are_namespaces_due = true;
+        self.namespaces.add(&pod.object.namespace);
+        if let Some(replaced) = self.pods.insert(pod.uid.clone(), pod.object.clone()) {
+            self.namespaces.remove(&replaced.namespace);
         }
         Some(pod.to_source_pod())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pods_api_proto::k8s::io::api::core::v1::Pod;
+    use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+    use prost::Message as _;
+
+    use super::*;
+
+    fn pod(uid: &str, namespace: &str) -> ApiPod {
+        let metadata = ObjectMeta {
+            uid: Some(uid.to_owned()),
+            name: Some(uid.to_owned()),
+            namespace: Some(namespace.to_owned()),
+            resource_version: Some("1".to_owned()),
+            ..ObjectMeta::default()
+        };
+        ApiPod::read(&Pod { metadata: Some(metadata), ..Pod::default() }.encode_to_vec().into()).unwrap()
+    }
+
+    fn taken(sent: &mut SentApiPods) -> Option<String> {
+        Some(sent.take_namespaces()?.iter().map(Namespace::as_str).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn namespaces_are_due_only_after_their_first_and_their_last_pod() {
+        let mut sent = SentApiPods::default();
+        sent.replace(vec![pod("a", "shop")]);
+        assert_eq!(taken(&mut sent).as_deref(), Some("shop"));
+
+        sent.change(&pod("b", "shop"));
+        sent.change(&pod("b", "shop"));
+        sent.delete(&pod("a", "shop"));
+        assert_eq!(taken(&mut sent), None);
+
+        sent.change(&pod("c", "batch"));
+        assert_eq!(taken(&mut sent).as_deref(), Some("batch shop"));
+        sent.delete(&pod("b", "shop"));
+        assert_eq!(taken(&mut sent).as_deref(), Some("batch"));
+        sent.replace(Vec::new());
+        assert_eq!(taken(&mut sent).as_deref(), Some(""));
     }
 }

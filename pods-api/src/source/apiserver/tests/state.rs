@@ -184,7 +184,7 @@ async fn namespaces_follow_a_mirror_pod_that_replaces_a_forged_one() {
         .await;
 
     let namespaces = fixture.facts.borrow().namespaces.clone();
-    assert_eq!(namespaces, Some(["kube-system".into()].into()));
+    assert_eq!(namespaces, Some(imbl::OrdSet::unit("kube-system".into())));
 }
 
 #[tokio::test(start_paused = true)]
