@@ -8,24 +8,31 @@ use std::sync::Arc;
 
 use super::health::is_service_of_systemd;
 use crate::service::{CheckState, ReadinessCheck};
-use crate::source::kernel::MemoryCgroup;
+use crate::source::kernel::{CgroupLimit, MemoryCgroup};
 use crate::util::cache_budget::CacheBudget;
 use crate::util::memory::{ListLimit, MIB, MemoryLimit, MemoryUse};
 
 const POD_SETTING: &str = "resources.limits.memory";
-const UNIT_SETTING: &str = "MemoryMax= of the systemd unit";
-const PARENT_SETTING: &str = "the memory limit of a parent of the server's cgroup";
 const MACHINE_SETTING: &str = "the memory of this machine";
 
 /// Reads the current limit of the server's cgroup. `None` if it has none.
 pub(super) fn cgroup_limit(cgroup: &MemoryCgroup) -> Option<MemoryLimit> {
     let limit = cgroup.limit()?;
-    let setting = match (limit.is_inherited, is_service_of_systemd()) {
-        (true, _) => PARENT_SETTING,
-        (false, true) => UNIT_SETTING,
-        (false, false) => POD_SETTING,
-    };
-    Some(MemoryLimit { bytes: limit.bytes, setting })
+    Some(MemoryLimit { bytes: limit.bytes, setting: setting_of(limit, is_service_of_systemd()) })
+}
+
+/// What an operator must raise.
+fn setting_of(limit: CgroupLimit, is_service: bool) -> &'static str {
+    match (limit.is_inherited, is_service, limit.is_throttle) {
+        (true, _, false) => "the memory limit of a parent of the server's cgroup",
+        (true, _, true) => "memory.high of a parent of the server's cgroup",
+        (false, true, false) => "MemoryMax= of the systemd unit",
+        (false, true, true) => "MemoryHigh= of the systemd unit",
+        (false, false, false) => POD_SETTING,
+        (false, false, true) => {
+            "memory.high (by resources.limits.memory and the kubelet's memoryThrottlingFactor)"
+        }
+    }
 }
 
 /// The cgroup's limit, or the machine's memory if that is less.
@@ -66,11 +73,20 @@ pub(super) fn check(limit: MemoryLimit, usage: &MemoryUse, is_list_refused: bool
         )
     } else if needed_bytes > limit.bytes {
         let advice = format!("raise {} to at least {needed_mib} MiB, or delete finished pods", limit.setting);
-        (CheckState::Degraded, format!("{need}, and can be OOM-killed at the limit of {limit}; {advice}"))
+        (
+            CheckState::Degraded,
+            format!("{need}, and can be OOM-killed or stalled at the limit of {limit}; {advice}"),
+        )
     } else {
         let used_mib = CacheBudget::of_process().used_bytes() as u64 / MIB;
         let cache_mib = usage.cache_bytes(limit) / MIB;
-        (CheckState::Ok, format!("{need}; the limit is {limit}; caches use {used_mib} of {cache_mib} MiB"))
+        (
+            CheckState::Ok,
+            format!(
+                "{need}; the limit is {limit}, from {}; caches use {used_mib} of {cache_mib} MiB",
+                limit.setting
+            ),
+        )
     };
     ReadinessCheck { name: "memory".to_owned(), state, detail }
 }
@@ -101,6 +117,18 @@ mod tests {
             let advice = format!("raise resources.limits.memory to at least {enough_mib} MiB");
             assert!(check.detail.contains(&advice), "{}", check.detail);
             assert_eq!(check_of(enough_mib, usage).state, CheckState::Ok);
+        }
+    }
+
+    #[test]
+    fn check_names_the_setting_of_memory_high() {
+        let high = CgroupLimit { bytes: 100 * MIB, is_inherited: false, is_throttle: true };
+        for (is_service, name) in [(true, "MemoryHigh="), (false, "memoryThrottlingFactor")] {
+            let limit = MemoryLimit { bytes: high.bytes, setting: setting_of(high, is_service) };
+            for pod_bytes in [0, high.bytes] {
+                let check = check(limit, &MemoryUse { pod_bytes, ..MemoryUse::default() }, false);
+                assert!(check.detail.contains(name), "{}", check.detail);
+            }
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct CgroupLimit {
     pub(crate) bytes: u64,
     /// Whether it is the limit of a parent, which the server's own limit cannot raise.
     pub(crate) is_inherited: bool,
+    /// Whether it is `memory.high`, beyond which the kernel stalls the process, and does not kill it.
+    pub(crate) is_throttle: bool,
 }
 
 impl MemoryCgroup {
@@ -63,10 +65,10 @@ impl MemoryCgroup {
         // The hierarchies of other controllers lack these files.
         for directory in self.inside.iter().filter_map(|hierarchy| hierarchy.directory_of(path)) {
             if let Some(bytes) = read_number(&directory.join("memory.limit_in_bytes"), "") {
-                limits.push(CgroupLimit { bytes, is_inherited: false });
+                limits.push(CgroupLimit { bytes, is_inherited: false, is_throttle: false });
             }
             if let Some(bytes) = read_number(&directory.join("memory.stat"), "hierarchical_memory_limit ") {
-                limits.push(CgroupLimit { bytes, is_inherited: true });
+                limits.push(CgroupLimit { bytes, is_inherited: true, is_throttle: false });
             }
         }
         limits
@@ -92,9 +94,11 @@ impl MemoryCgroup {
 fn add_v2_limits(limits: &mut Vec<CgroupLimit>, hierarchy: &Hierarchy, path: &str) {
     let Some(own) = hierarchy.directory_of(path) else { return };
     for directory in own.ancestors().take_while(|directory| directory.starts_with(&hierarchy.mount)) {
-        // Without a limit, the file has the word `max`.
-        if let Some(bytes) = read_number(&directory.join("memory.max"), "") {
-            limits.push(CgroupLimit { bytes, is_inherited: directory != own });
+        for (file, is_throttle) in [("memory.max", false), ("memory.high", true)] {
+            // Without a limit, the file has the word `max`.
+            if let Some(bytes) = read_number(&directory.join(file), "") {
+                limits.push(CgroupLimit { bytes, is_inherited: directory != own, is_throttle });
+            }
         }
     }
 }
@@ -172,6 +176,24 @@ mod tests {
             assert_eq!(mounts.limit("0::/a/b/c:d\n"), expected, "{top} above {own}");
         }
         assert_eq!(mounts.limit(""), None);
+    }
+
+    #[test]
+    fn memory_high_counts_if_it_is_lower() {
+        let mounts = Mounts::new(&[("/", "v2", "cgroup2 cgroup2 rw")]);
+        let cgroup = MemoryCgroup::new(mounts.mountinfo.as_bytes(), mounts.namespace.clone());
+        mounts.write("v2/a/b/memory.max", 500);
+        for (top, own, bytes, is_inherited, is_throttle) in [
+            ("max", "max", 500, false, false),
+            ("max", "500", 500, false, false),
+            ("max", "400", 400, false, true),
+            ("300", "400", 300, true, true),
+        ] {
+            mounts.write("v2/a/memory.high", top);
+            mounts.write("v2/a/b/memory.high", own);
+            let expected = CgroupLimit { bytes, is_inherited, is_throttle };
+            assert_eq!(cgroup.limit_of("0::/a/b\n"), Some(expected), "{top} above {own}");
+        }
     }
 
     #[test]

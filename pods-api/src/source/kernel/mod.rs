@@ -48,7 +48,7 @@ pub(crate) use hierarchy::is_cgroup_missing;
 pub(crate) use load::load_as_configured;
 pub use load::{DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, KernelPrograms, load};
 pub(crate) use locator::Locator;
-pub(crate) use memory_cgroup::MemoryCgroup;
+pub(crate) use memory_cgroup::{CgroupLimit, MemoryCgroup};
 pub use object::is_built_with_ebpf;
 pub(crate) use status::{EbpfState, EbpfStatus};
 pub(crate) use thread::{KernelConfig, KernelThread};
