@@ -150,6 +150,11 @@ fn derive(inputs: &StatusInputs<'_>) -> v1::PodStatus {
     let context = Context { inputs: StatusInputs { base: base.as_deref(), ..inputs }, facts: &facts };
     let mut status = context.status();
 
+    if phase::may_succeed_in_shutdown(&inputs, &status) {
+        phase::hold_back(&mut status, inputs.previous);
+        return status;
+    }
+
     // The rest handles one contradiction: the result has a final phase, but also a running container.
     let runs_in_final_phase =
         phase::is_terminal(status.phase()) && entry::all(&status).any(entry::is_running);

@@ -19,6 +19,9 @@ pub(super) const RUNNING: &str = "Running";
 pub(super) const SUCCEEDED: &str = "Succeeded";
 pub(super) const FAILED: &str = "Failed";
 
+/// The reason of a pod that the kubelet stops in a graceful node shutdown.
+const SHUTDOWN_REASON: &str = "Terminated";
+
 /// Whether a phase is final.
 pub(super) fn is_terminal(phase: &str) -> bool {
     matches!(phase, SUCCEEDED | FAILED)
@@ -238,7 +241,22 @@ fn has_unconfirmed_exit(container: &DerivedContainer<'_>) -> bool {
     container.newest.is_none() && (container.differs_from_base || exit::is_presumed(exit))
 }
 
-/// Replaces a final phase by the one before, with its reason and message, because a container still runs.
+/// Whether the kubelet's next report can replace the new phase `Failed` of `status` with `Succeeded`.
+///
+/// In a graceful node shutdown, the kubelet reports `Failed` to callers on the node before it stops the
+/// containers. When they have ended, it reports the phase that their exit codes give the pod.
+pub(super) fn may_succeed_in_shutdown(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> bool {
+    let Some(report) = inputs.base else { return false };
+    if report.phase() != FAILED || report.reason() != SHUTDOWN_REASON {
+        return false;
+    }
+    let is_report_before_exits = entry::all(report).any(entry::is_running);
+    let was_final = inputs.previous.is_some_and(|previous| is_terminal(previous.phase()));
+    let has_succeeded = |entry| entry::terminated(entry).is_some_and(|exit| exit.exit_code() == 0);
+    is_report_before_exits && !was_final && status.container_statuses.iter().all(has_succeeded)
+}
+
+/// Replaces a final phase by the one before, with its reason and message, because the pod has not ended yet.
 ///
 /// When the kubelet evicts a pod, or ends it after its deadline, it shows the final phase at once to callers
 /// on the node, but to the API server only after the last container has ended. The conditions change at once

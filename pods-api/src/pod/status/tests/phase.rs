@@ -203,6 +203,33 @@ fn pod_is_pending_until_its_init_containers_have_succeeded() {
 }
 
 #[test]
+fn pod_that_exits_with_0_in_a_node_shutdown_is_never_failed() {
+    let exited = |code| scene(pod().regular("a"), view().ready("s").exited("a", "a0", code));
+    let ended = |phase, reason: &str| status(phase).change(|status| status.reason = Some(reason.to_owned()));
+    let stopping = |reason| ended("Failed", reason).running("a", "a0");
+    let running = || status("Running").running("a", "a0");
+    let stopped = |phase| ended(phase, "Terminated").terminated("a", "a0", 0, "Completed");
+    check(
+        &[
+            ("the exit comes first", exited(0).base(stopping("Terminated")).previous(running()), "Running"),
+            ("its report follows", exited(0).base(stopped("Succeeded")).previous(running()), "Succeeded"),
+            (
+                "the kubelet stays with Failed",
+                exited(0).base(stopped("Failed")).previous(running()),
+                "Failed",
+            ),
+            (
+                "the container is killed",
+                exited(137).base(stopping("Terminated")).previous(running()),
+                "Failed",
+            ),
+            ("the pod is evicted", exited(0).base(stopping("Evicted")).previous(running()), "Failed"),
+        ],
+        |status: &v1::PodStatus| status.phase().to_owned(),
+    );
+}
+
+#[test]
 fn final_phase_comes_after_the_last_exit_and_stays() {
     let a = || pod().regular("a").policy("Never");
     let s = || view().ready("s");
