@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use super::files::PublishedPods;
-use crate::pod::{Snapshot, SourcePod};
+use crate::pod::{Snapshot, SourcePod, shows_running_container};
 use crate::util::durations::{describe_next_attempt, format_age};
 
 /// A report describes at most this number of invalid files, and as many ignored ones. It only counts further
@@ -50,12 +50,15 @@ pub(crate) struct ManifestReport {
 }
 
 impl ManifestReport {
-    /// Whether nothing shows that the kubelet reads the path, because no pod from there has a container.
+    /// Whether nothing shows that the kubelet reads the path, because no pod from there runs. Containers that
+    /// have ended show only that it once did.
     pub(crate) fn is_path_unused(&self, served: &Snapshot) -> bool {
-        let has_container = |pod: &SourcePod| {
-            served.by_name(&pod.namespace, &pod.name).any(|record| !record.containers().is_empty())
+        let is_running = |pod: &SourcePod| {
+            served
+                .by_name(&pod.namespace, &pod.name)
+                .any(|record| shows_running_container(record.pod_bytes()))
         };
-        self.is_path_guessed && !self.pods.values().any(|loaded| has_container(&loaded.pod))
+        self.is_path_guessed && !self.pods.values().any(|loaded| is_running(&loaded.pod))
     }
 
     /// Names the pods that have a valid manifest and that the kubelet has not started, so that the snapshot
@@ -94,4 +97,24 @@ impl ManifestReport {
 
 fn counted(count: usize, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsStr;
+    use std::sync::Arc;
+
+    use super::super::files::LoadedPod;
+    use super::*;
+    use crate::pod::testing::{PodSketch, snapshot_of};
+
+    #[test]
+    fn only_a_running_container_shows_that_a_guessed_path_is_in_use() {
+        let pod = || PodSketch::new("a").container_id("containerd://a0");
+        let mut report = ManifestReport { is_path_guessed: true, ..ManifestReport::default() };
+        let loaded = LoadedPod { pod: pod().source_pod(), seen: "".into() };
+        report.pods.insert(OsStr::new("a.json").into(), Arc::new(loaded));
+        assert!(report.is_path_unused(&snapshot_of(&[pod()])));
+        assert!(!report.is_path_unused(&snapshot_of(&[pod().running()])));
+    }
 }
