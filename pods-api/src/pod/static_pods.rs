@@ -307,6 +307,12 @@ impl StaticPods {
         let needs_proof = self.has_kubelet_list || entry.manifest.as_ref().is_some_and(has_host_network);
         let mut pod = entry.pod(is_waiting, self.runtime);
         if self.is_path_guessed && !pod.as_ref().is_some_and(|pod| has_proof(&pod.uid)) {
+            // If nothing is left of the kubelet's pod, only the manifest remains, as before its first start.
+            let has_left =
+                |pod: &SourcePod| self.runtime != RuntimeEvidence::Missing && !entry.has_sandbox(&pod.uid);
+            if pod.as_ref().is_some_and(has_left) {
+                pod.clone_from(&entry.manifest);
+            }
             // The kubelet can run a pod of this name from another path.
             pod = entry.pod_of_other_path(self.runtime).or(pod.filter(|_| !needs_proof));
         }

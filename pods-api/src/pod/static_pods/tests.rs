@@ -564,3 +564,14 @@ fn finished_pod_of_a_guessed_path_stays_without_a_mirror_while_it_has_containers
     fixture.pods.set_has_containers(&"kubelet".into(), false);
     assert_eq!(fixture.take_changes(), NO_PODS, "the kubelet has dropped the pod");
 }
+
+#[test]
+fn dropped_pod_of_a_guessed_path_loses_the_kubelets_uid_and_so_its_status() {
+    let mut fixture = Fixture::new();
+    fixture.pods.is_path_guessed = true;
+    fixture.set_manifests(&[manifest("provisional", "web-n", "1")]);
+    assert_eq!(fixture.set_sandboxes(&[sandbox("kubelet", "web-n", "1", 5)]), ["kubelet"]);
+    assert_eq!(fixture.set_sandboxes(&[stopped_sandbox("kubelet", "web-n")]), ["kubelet"]);
+    assert_eq!(fixture.set_sandboxes(&[]), ["provisional"]);
+    assert_eq!(fixture.set_sandboxes(&[sandbox("kubelet", "web-n", "1", 9)]), ["kubelet"]);
+}
