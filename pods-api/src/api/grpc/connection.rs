@@ -19,6 +19,7 @@ use super::limits::{
 use super::response;
 use super::server::GrpcServer;
 use super::status::Status;
+use crate::net::http2::frame::MIN_MAX_FRAME_SIZE;
 use crate::net::http2::{self, ConnectionEvent, ErrorCode, RequestHead, StreamId};
 use crate::net::transport::{CallerId, Outgoing, Protocol, WorkBudget};
 use crate::service::{Caller, ConnectionShare};
@@ -38,6 +39,8 @@ pub struct GrpcConnection {
     sending: usize,
     /// Whether the next turn begins with the messages of open calls, not with new requests.
     serves_calls_first: bool,
+    /// Whether the client has sent something since the last frames were gathered, such as a WINDOW_UPDATE.
+    has_received: bool,
     calls: Calls,
     http2: http2::Connection,
 }
@@ -54,7 +57,16 @@ impl GrpcConnection {
             http2.receive_end(now);
         }
         let calls = Calls::new(server.clone(), caller.clone(), waker, now);
-        Self { server, caller, share, sending: 0, serves_calls_first: false, calls, http2 }
+        Self {
+            server,
+            caller,
+            share,
+            sending: 0,
+            serves_calls_first: false,
+            has_received: false,
+            calls,
+            http2,
+        }
     }
 
     /// Handles HTTP/2 events until the budget is spent.
@@ -142,7 +154,20 @@ impl GrpcConnection {
     }
 
     /// Moves frames to `out` until there are no more, or it has as many bytes as the budget allows.
+    ///
+    /// If a small window went out in one write, the server and the client would sleep in turn. So its first
+    /// frame is a write of its own. The client reads that frame, and opens the window again, while the next
+    /// turn writes the rest. A copy of so few bytes takes no longer than sending their pages.
     fn gather_frames(&mut self, out: &mut Outgoing, budget: &mut WorkBudget, now: Instant) {
+        let has_small_window = self.http2.is_held_by_small_window();
+        out.must_be_copied = has_small_window;
+        let begins_window = std::mem::take(&mut self.has_received);
+        if has_small_window && begins_window {
+            self.http2.gather(out, MIN_MAX_FRAME_SIZE as usize, now);
+            self.take_events(budget, now);
+            return;
+        }
+
         while self.http2.wants_write() && out.len() < budget.left().max(LEAST_SENT) {
             let before = out.len();
             self.http2.gather(out, budget.left().max(LEAST_SENT), now);
@@ -176,6 +201,7 @@ impl Protocol for GrpcConnection {
 
     fn receive(&mut self, bytes: &[u8], now: Instant) {
         self.calls.received_at = now;
+        self.has_received |= !bytes.is_empty();
         self.http2.receive(bytes, now);
     }
 

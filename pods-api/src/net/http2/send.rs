@@ -8,6 +8,7 @@ use super::block::FieldBlock;
 use super::connection::Connection;
 use super::error::{ErrorCode, StreamClosed};
 use super::events::{ConnectionEvent, StreamId};
+use super::flow::DEFAULT_WINDOW;
 use super::frame::{self, FrameKind, flag};
 use super::sender::BANDWIDTH_PING;
 use super::shared_frame::SharedFrame;
@@ -86,6 +87,13 @@ impl Connection {
     #[must_use]
     pub fn wants_write(&self) -> bool {
         !self.send.control.is_empty() || self.send.has_ready()
+    }
+
+    /// Whether the connection's window is no larger than the default, and more data waits than it lets pass.
+    /// Round trips then decide how long that data takes.
+    pub(crate) fn is_held_by_small_window(&self) -> bool {
+        let window_bytes = self.send.window_bytes();
+        window_bytes <= DEFAULT_WINDOW as usize && self.queued > window_bytes
     }
 
     /// When the next check for unread responses is due.

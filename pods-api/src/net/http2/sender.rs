@@ -72,6 +72,11 @@ impl Sender {
         self.control.capacity() + self.buffer.capacity() + self.ready.held_bytes() + starved
     }
 
+    /// How much the connection's window lets all streams send.
+    pub(super) fn window_bytes(&self) -> usize {
+        self.window.available()
+    }
+
     /// The send window of a new stream.
     pub(super) fn new_window(&self) -> SendWindow {
         SendWindow::new(self.peer.initial_window)

@@ -131,7 +131,7 @@ impl PageSender {
         outgoing: &mut Outgoing,
         counters: &TransportCounters<WorkerCounter>,
     ) -> UnsentBytes {
-        if !self.is_enabled() || !starts_with_pages(outgoing) {
+        if !self.is_enabled() || outgoing.must_be_copied || !starts_with_pages(outgoing) {
             return UnsentBytes::Copy;
         }
         match self.fill_socket(socket, outgoing, counters) {

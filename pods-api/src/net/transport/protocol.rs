@@ -17,6 +17,8 @@ use super::short_queue::ShortQueue;
 pub struct Outgoing {
     chunks: ShortQueue<Bytes>,
     bytes: usize,
+    /// Whether the driver copies the bytes even if it could send their pages.
+    pub(crate) must_be_copied: bool,
 }
 
 impl Outgoing {

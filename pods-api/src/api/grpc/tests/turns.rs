@@ -141,3 +141,17 @@ fn client_waits_while_its_calls_wait() {
     while client.turn() {}
     assert!(client.accepts_bytes());
 }
+
+#[test]
+fn first_frame_of_a_small_window_is_a_write_of_its_own() {
+    let mut node = Node::default();
+    node.put(crate::pod::testing::PodSketch::new("large").padding(300_000));
+    let mut client = node.connect(0);
+    client.opens_windows = false;
+    client.send_only(&[begin(1, LIST, &[]), end(1, &[])].concat());
+    let received = [(); 3].map(|()| {
+        client.turn();
+        client.answer(1).body.len()
+    });
+    assert_eq!(received, [16_384, 65_535, 65_535]);
+}
