@@ -2,9 +2,9 @@
 //!
 //! Each resource has a limit for all callers together, and a lower one for each caller. Code that serves a
 //! caller takes what it needs from the caller's [`Share`], and returns it by dropping the [`Taken`]. So a
-//! caller that has used up its share does not affect the others. One answer can exceed a share, so each caller
-//! counts with at most its share in the total. A connection looks up the share once, under a lock. Taking and
-//! returning are atomic additions.
+//! caller that has used up its share does not affect the others. One answer can exceed a share, so each
+//! caller counts with at most its share in the total. A connection looks up the share once, under a lock.
+//! Taking and returning are atomic additions.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

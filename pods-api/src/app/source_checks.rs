@@ -78,8 +78,8 @@ impl SourceChecks<'_> {
             are_files_usable
         } else if report.is_path_unused(&self.store.load()) {
             detail += &format!(
-                "\n    the kubelet's configuration has no staticPodPath {UNTIL_RESTART}, and no pod from here \
-                 runs; if a pod is listed that the kubelet does not run, remove its manifest"
+                "\n    the kubelet's configuration has no staticPodPath {UNTIL_RESTART}, and no pod from \
+                 here runs; if a pod is listed that the kubelet does not run, remove its manifest"
             );
             true
         } else {

@@ -13,8 +13,8 @@ use crate::pod::{ByteMeter, ChangeKind, Charge, PodChange, Record, Selector};
 #[derive(Debug)]
 pub(super) struct LogEntry {
     pub(super) change: Arc<PodChange>,
-    /// False if no field of the view has changed, but the labels have, so that a selector can start or stop to
-    /// match the pod.
+    /// False if no field of the view has changed, but the labels have, so that a selector can start or stop
+    /// to match the pod.
     is_shown: bool,
     /// The message for clients whose selector does not make the change another event. Without it, each watch
     /// encodes its own.

@@ -4,8 +4,9 @@
 //! The limit counts all that only the logs and their watches keep: old states of pods, messages, and the
 //! slots of the logs. Three rules enforce it.
 //!
-//! 1. What only saves time stays within half of the limit. Beyond that, an entry gets no message, so that each
-//!    watch encodes the event when its client is ready for it. The logs then also drop what has been read.
+//! 1. What only saves time stays within half of the limit. Beyond that, an entry gets no message, so that
+//!    each watch encodes the event when its client is ready for it. The logs then also drop what has been
+//!    read.
 //! 2. One publication can fill the other half with slots. If that is not enough, the watches of the remaining
 //!    logs end.
 //! 3. While the limit is exceeded, the slowest watches end.

@@ -45,7 +45,8 @@ pub(super) type PodQueue = VecDeque<Arc<ServedPod>>;
 /// What a list has yet to send.
 pub(super) struct UnsentPods {
     kept: Arc<Mutex<KeptPods>>,
-    /// Hyper asks for nothing while the client does not read, so a task counts the pods. Dropping this ends it.
+    /// Hyper asks for nothing while the client does not read, so a task counts the pods. Dropping this ends
+    /// it.
     _charging: JoinSet<()>,
 }
 

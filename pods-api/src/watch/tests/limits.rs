@@ -98,8 +98,8 @@ fn slowest_watches_end_when_too_much_memory_is_pinned() {
         }
     }
     let cut_at = cut_at.expect("the stalled watches have ended");
-    // Up to 150 kB, each event keeps 20 kB: the pod, and the frame that contains it. After that, it keeps the pod
-    // and a segment of 3 kB. So 19 events are 300 kB.
+    // Up to 150 kB, each event keeps 20 kB: the pod, and the frame that contains it. After that, it keeps the
+    // pod and a segment of 3 kB. So 19 events are 300 kB.
     assert!((15..23).contains(&cut_at), "the watches ended after {cut_at} events");
     assert!(node.hub.pinned_bytes() < 300_000, "the memory of 200 events is free");
     for client in &mut stalled {
