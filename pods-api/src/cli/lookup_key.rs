@@ -167,15 +167,25 @@ fn directory_of_pod(path: &str) -> Option<(&str, &str)> {
 /// Reads a text that may be the path of a log, or may be anything else.
 pub(super) fn log_path(text: &str) -> Option<LogPath<'_>> {
     let log = LogPath::parse(text)?;
-    // Many other directories have two underscores in their name, and a volume can have any file.
-    let is_other = matches!(log, LogPath::File { pod_uid, run: None, .. } if !is_uid(pod_uid));
-    (!is_other && directory_of_pod(text).is_none()).then_some(log)
+    let name = match log {
+        // Many other directories have two underscores in their name.
+        LogPath::File { pod_uid, .. } => Some(pod_uid).filter(|uid| is_uid(uid))?,
+        LogPath::Link { container_id } => container_id,
+        LogPath::CutLink { stem } => stem,
+    };
+    // A pod chooses the names below its volumes, its cgroups and its root file systems.
+    let above = text.rsplit_once(name)?.0.rsplit_once('/').map_or("", |(above, _)| above);
+    let is_in_pod =
+        directory_of_pod(text).is_some() || above.contains("kubepods") || complete_id(above).is_some();
+    (!is_in_pod).then_some(log)
 }
 
 /// Returns the name of the container to which a log or a directory of the kubelet belongs. If it is a log,
 /// also which run of the container has written it: 0 before the first restart. A volume belongs to no
 /// container.
 pub(super) fn container_of_path(path: &str) -> Option<(&str, Option<i32>)> {
+    // The shell leaves a pattern for the logs as it is if no file matches.
+    let path = path.strip_suffix("*.log").unwrap_or(path);
     if let Some(LogPath::File { container_name, run, .. }) = log_path(path) {
         return Some((container_name?, run.map(u32::cast_signed)));
     }
@@ -423,6 +433,8 @@ mod tests {
             let link = fill("/var/log/containers/NAME_NAME_main-ID.log", name);
             assert_eq!(key(&[&link]), Ok(Key::ContainerId(id.clone())), "{name}");
         }
+        let of_container = fill("/run/k8s.io/ID/rootfs/tmp/tmp_upload_UID", "");
+        assert_eq!(key(&[&of_container]), Ok(Key::ContainerId(id.clone())));
     }
 
     #[test]
@@ -431,6 +443,7 @@ mod tests {
             ("/var/log/pods/shop_web_UID", None),
             ("/var/log/pods/shop_web_UID/", None),
             ("/var/log/pods/shop_web_UID/log", Some(("log", None))),
+            ("/var/log/pods/shop_web_UID/log/*.log", Some(("log", None))),
             ("/var/log/pods/shop_web_UID/log/2.log", Some(("log", Some(2)))),
             ("/var/log/pods/shop_web_UID/log/2.log.20261224-173438.gz", Some(("log", Some(2)))),
             ("/var/lib/kubelet/pods/UID/containers/main/1f", Some(("main", None))),

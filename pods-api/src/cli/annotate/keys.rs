@@ -118,20 +118,20 @@ impl LineKeys {
                 _ if matches!(word, b"pod" | b"k8s") => is_access_log = false,
                 _ => {}
             }
-            let (id, length) = identifier(rest, word).unzip();
+            let (mut id, mut length) = identifier(rest, word).unzip();
+            let mut key_start = before.len();
             // The names in the path of a log can look like keys, so only the key in its place counts.
             if (id.is_some() || word == b"log") && before.len() >= other_path_end {
                 let path = path_around(line, before.len());
                 other_path_end = path.end;
-                if let Some(key) = key_of_log(&line[path.clone()]) {
-                    self.lasting.push(key);
-                    self.lasting.truncate(MAX_KEYS);
-                    rest = &line[path.end..];
-                    continue;
+                if let Some((key, offset)) = key_of_log(&line[path.clone()]) {
+                    (id, length, key_start) = (Some(key), Some(path.end - before.len()), path.start + offset);
                 }
             }
             self.lasting.extend(id.map(|key| match key {
-                LineKey::Uid(uid) if is_request_id(before, is_access_log) => LineKey::RequestId(uid),
+                LineKey::Uid(uid) if is_request_id(&line[..key_start], is_access_log) => {
+                    LineKey::RequestId(uid)
+                }
                 key => key,
             }));
             self.lasting.truncate(MAX_KEYS);
@@ -155,13 +155,16 @@ fn path_around(line: &[u8], position: usize) -> Range<usize> {
     start..position + length
 }
 
-fn key_of_log(path: &[u8]) -> Option<LineKey> {
+/// Returns the key in the path of a log, and where it begins.
+fn key_of_log(path: &[u8]) -> Option<(LineKey, usize)> {
     // A sentence can end after the path.
-    Some(match log_path(str::from_utf8(path).ok()?.trim_end_matches('.'))? {
-        LogPath::File { pod_uid, .. } => LineKey::Uid(pod_uid.to_owned()),
-        LogPath::Link { container_id } => LineKey::ContainerId(container_id.to_owned()),
-        LogPath::CutLink { stem } => LineKey::CutLink(format!("{stem}.log")),
-    })
+    let path = str::from_utf8(path).ok()?.trim_end_matches('.');
+    let (key, text) = match log_path(path)? {
+        LogPath::File { pod_uid, .. } => (LineKey::Uid(pod_uid.to_owned()), pod_uid),
+        LogPath::Link { container_id } => (LineKey::ContainerId(container_id.to_owned()), container_id),
+        LogPath::CutLink { stem } => (LineKey::CutLink(format!("{stem}.log")), stem),
+    };
+    Some((key, path.rfind(text)?))
 }
 
 fn is_name_of_cgroup_id(before: &[u8], word: &[u8]) -> bool {

@@ -104,6 +104,7 @@ async fn only_the_uid_of_a_pod_hides_an_ip() {
 #[tokio::test]
 async fn each_kind_of_key_names_its_pod_and_a_lasting_one_wins() {
     let (web, database, escaped) = (id("a"), id("b"), WEB.replace('-', "_"));
+    let request = "9d1c2e3f-0000-4000-8000-00000000dead";
     for (line, expected) in [
         (format!("/var/log/pods/shop_web_{WEB}/main/0.log"), "\tshop/web"),
         (format!("file=/var/log/pods/{DATABASE}_{database}_{WEB}/main/0.log: rotated"), "\tshop/web"),
@@ -113,6 +114,13 @@ async fn each_kind_of_key_names_its_pod_and_a_lasting_one_wins() {
         (format!("/var/log/containers/{DATABASE}-{}_shop_main-aa.log", "x".repeat(205)), ""),
         (format!("/var/lib/kubelet/pods/{WEB}/volumes/logs/shop_db_{DATABASE}/main/0.log"), "\tshop/web"),
         (format!("/tmp/{WEB}_dump_1"), "\tshop/web"),
+        (format!("0::/kubepods/besteffort/pod{WEB}/{web}/a_b_{DATABASE}"), "\tshop/web/main"),
+        (format!("task_memcg=/kubepods/pod{WEB}/{web}/a_b_{DATABASE},task=app"), "\tshop/web/main"),
+        (format!("/run/containerd/k8s.io/{web}/rootfs/data/my_app_logs/web/1.log"), "\tshop/web/main"),
+        (format!("/run/containerd/k8s.io/{web}/rootfs/tmp/tmp_upload_{request}"), "\tshop/web/main"),
+        ("10.0.0.7 open /data/my_app_logs/web/20270105.log".to_owned(), "\tshop/web"),
+        (format!("10.0.0.7 \"GET /files/report_2026_{request} HTTP/1.1\""), "\tshop/web"),
+        (format!("10.0.0.7 request_id_{request} done"), "\tshop/web"),
         (format!("uid={DATABASE}"), "\tshop/db"),
         (format!("{} 2 minutes ago", &web[..13]), "\tshop/web/main"),
         (
