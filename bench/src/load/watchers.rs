@@ -88,32 +88,18 @@ impl Watchers {
 
     /// Receives until each watch has completed its initial sync.
     pub(crate) fn sync(&mut self, timeout: Duration) -> anyhow::Result<()> {
-        self.receive_until("their initial sync", timeout, |watch| watch.synced_after.is_some())
-    }
-
-    /// Receives until each watch has this number of changes.
-    pub(super) fn receive_changes(&mut self, changes: u64, timeout: Duration) -> anyhow::Result<()> {
-        self.receive_until("the changes", timeout, |watch| watch.changes >= changes)
-    }
-
-    fn receive_until(
-        &mut self,
-        expected: &str,
-        timeout: Duration,
-        is_complete: impl Fn(&WatchState) -> bool,
-    ) -> anyhow::Result<()> {
         let deadline = Instant::now() + timeout;
         loop {
-            let incomplete = self.watches.iter().filter(|watch| !is_complete(watch)).count();
+            let incomplete = self.watches.iter().filter(|watch| watch.synced_after.is_none()).count();
             if incomplete == 0 {
                 return Ok(());
             }
             let left = deadline.checked_duration_since(Instant::now()).with_context(|| {
-                format!("{incomplete} watches did not receive {expected} within {timeout:?}")
+                format!("{incomplete} watches did not receive their initial sync within {timeout:?}")
             })?;
             self.receive(left, &mut |_| {})?;
             if let Some((code, message)) = self.watches.iter().find_map(|watch| watch.ended.as_ref()) {
-                bail!("the server ended a watch that waited for {expected}: {code:?}, {message}");
+                bail!("the server ended a watch that waited for its initial sync: {code:?}, {message}");
             }
         }
     }
