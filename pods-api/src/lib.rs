@@ -35,6 +35,7 @@
 
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
+#![allow(rustdoc::private_intra_doc_links, reason = "contributors read the private items, too")]
 
 #[doc(hidden)]
 pub mod access;

@@ -214,12 +214,16 @@ mod tests {
     #[test]
     fn port_is_shared_by_one_server_and_its_standbys() {
         for loopback in ["127.0.0.1:0", "[::1]:0"] {
-            let of_release = TcpListener::bind(loopback).unwrap();
-            let address = of_release.local_addr().unwrap();
+            let unshared = TcpListener::bind(loopback).unwrap();
+            let address = unshared.local_addr().unwrap();
             let [server, second] = [address; 2].map(TcpPort::shared);
             let [standby, next_standby] = [address; 2].map(TcpPort::of_standby);
             assert!(standby.bind().is_err() && has_listener(address).unwrap());
-            assert_eq!(server.adopt(of_release.into()), None);
+            drop(unshared);
+            let former = TcpPort::shared(address);
+            former.bind().unwrap();
+            assert_eq!(server.adopt(former.socket().unwrap()), None);
+            drop(former);
             standby.bind().unwrap();
             assert_eq!(second.bind().unwrap_err().kind(), io::ErrorKind::AddrInUse);
             next_standby.bind().unwrap();
