@@ -6,10 +6,11 @@
 //! `p99` for the latency, or `conditions` for the machine and its load.
 //!
 //! A place stays as it is unless the run has all its experiments. So the tables of a document can be from
-//! different runs, and each block should name its own.
+//! different runs, and each block should name its own in a footnote.
 
 use anyhow::{Context as _, ensure};
 
+use super::footnotes;
 use super::published::{Published, fill, is_measured};
 use super::ratio::ComparedFigure;
 use super::results::{Experiment, Run};
@@ -49,7 +50,7 @@ pub(crate) fn update_document<'a>(
         text.extend([BEGIN, marker, " -->\n", new.as_deref().unwrap_or(old), END, rest]);
     }
     ensure!(has_replaced || kept.is_empty(), "the results lack the experiments of all its tables");
-    Ok(UpdatedDocument { text, kept })
+    Ok(UpdatedDocument { text: footnotes::share(&text), kept })
 }
 
 /// Returns the text for a marked place, or `None` if the run lacks one of its experiments.

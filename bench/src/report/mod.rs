@@ -3,6 +3,7 @@
 mod against;
 mod budgets;
 mod document;
+mod footnotes;
 mod machine;
 mod page;
 mod plot;
