@@ -17,8 +17,11 @@ const MACHINE_SETTING: &str = "the memory of this machine";
 
 /// Reads the current limit of the server's cgroup. `None` if it has none.
 pub(super) fn cgroup_limit(cgroup: &MemoryCgroup) -> Option<MemoryLimit> {
-    let limit = cgroup.limit()?;
-    Some(MemoryLimit { bytes: limit.bytes, setting: setting_of(limit, is_service_of_systemd()) })
+    cgroup.limit().map(with_setting)
+}
+
+fn with_setting(limit: CgroupLimit) -> MemoryLimit {
+    MemoryLimit { bytes: limit.bytes, setting: setting_of(limit, is_service_of_systemd()) }
 }
 
 /// What an operator must raise.
@@ -37,15 +40,25 @@ fn setting_of(limit: CgroupLimit, is_service: bool) -> &'static str {
 
 /// The cgroup's limit, or the machine's memory if that is less.
 pub(super) fn available(cgroup: &MemoryCgroup) -> MemoryLimit {
+    within_machine(cgroup.limit())
+}
+
+/// Like [`available`], but without `memory.high`. A refused list leaves the server without its pods, which is
+/// worse than a stall, so only the danger of an OOM kill justifies it.
+pub(super) fn available_for_lists(cgroup: &MemoryCgroup) -> MemoryLimit {
+    within_machine(cgroup.hard_limit())
+}
+
+fn within_machine(limit: Option<CgroupLimit>) -> MemoryLimit {
     let system = rustix::system::sysinfo();
     let bytes = system.totalram.saturating_mul(system.mem_unit.into());
     let machine = MemoryLimit { bytes, setting: MACHINE_SETTING };
-    cgroup_limit(cgroup).filter(|limit| limit.bytes < machine.bytes).unwrap_or(machine)
+    limit.map(with_setting).filter(|limit| limit.bytes < machine.bytes).unwrap_or(machine)
 }
 
 /// Returns the limit for lists of pods, which follows the available memory.
 pub(super) fn list_limit(cgroup: Arc<MemoryCgroup>) -> ListLimit {
-    ListLimit::following(move || available(&cgroup))
+    ListLimit::following(move || available_for_lists(&cgroup))
 }
 
 /// Measures the anonymous memory of the process, without the caches. It is 0 if `/proc` is hidden.

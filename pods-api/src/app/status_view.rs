@@ -151,7 +151,7 @@ impl StatusView {
         let is_list_refused = api_server.as_ref().is_some_and(|report| report.load().is_list_refused)
             || upstream.as_ref().is_some_and(|report| report.load().is_list_refused);
         let limit = if is_list_refused {
-            memory::available(&self.memory)
+            memory::available_for_lists(&self.memory)
         } else {
             memory::cgroup_limit(&self.memory)?
         };

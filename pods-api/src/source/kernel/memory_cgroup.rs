@@ -48,14 +48,27 @@ impl MemoryCgroup {
         self.limit_of(&fs::read_to_string("/proc/self/cgroup").ok()?)
     }
 
-    /// `membership` is the text of `/proc/self/cgroup`.
+    /// The lowest limit at which the kernel kills the server.
+    pub(crate) fn hard_limit(&self) -> Option<CgroupLimit> {
+        self.hard_limit_of(&fs::read_to_string("/proc/self/cgroup").ok()?)
+    }
+
     fn limit_of(&self, membership: &str) -> Option<CgroupLimit> {
+        self.limits(membership).min()
+    }
+
+    fn hard_limit_of(&self, membership: &str) -> Option<CgroupLimit> {
+        self.limits(membership).filter(|limit| !limit.is_throttle).min()
+    }
+
+    /// `membership` is the text of `/proc/self/cgroup`.
+    fn limits(&self, membership: &str) -> impl Iterator<Item = CgroupLimit> {
         // The memory controller is in one hierarchy only.
         let limits = match path_in(membership, "memory") {
             Some(path) => self.v1_limits(path),
-            None => self.v2_limits(path_in(membership, "")?),
+            None => path_in(membership, "").map(|path| self.v2_limits(path)).unwrap_or_default(),
         };
-        limits.into_iter().filter(|limit| limit.bytes < UNLIMITED).min()
+        limits.into_iter().filter(|limit| limit.bytes < UNLIMITED)
     }
 
     /// Returns the cgroup's own limit, and the lowest one of it and its parents, from each mount that shows
@@ -193,6 +206,7 @@ mod tests {
             mounts.write("v2/a/b/memory.high", own);
             let expected = CgroupLimit { bytes, is_inherited, is_throttle };
             assert_eq!(cgroup.limit_of("0::/a/b\n"), Some(expected), "{top} above {own}");
+            assert_eq!(cgroup.hard_limit_of("0::/a/b\n").unwrap().bytes, 500, "{top} above {own}");
         }
     }
 
