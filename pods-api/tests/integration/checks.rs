@@ -42,6 +42,7 @@ const CHECKS: &[(&str, Effect, Cause)] = &[
     ("state", Harm("a restart in an outage loses the pods"), Test("agents_are_served_over_tls_while_the_disk_is_full")),
     ("state", Harm("nothing is saved while the disk stalls"), Test("only_an_old_success_is_overdue")),
     ("memory", Harm("the next start is OOM-killed"), Test("restart_that_does_not_fit")),
+    ("metadata", Harm("a client lacks the labels that it has asked for"), Test("missing_permission_is_explained")),
     ("clock", Harm("the times of containers are wrong, or an outage rejects valid tokens"), Test("api_server_decides_about_tokens")),
     ("dns", Harm("no connection reaches the API server"), Test("error_names_the_lookup_unless")),
     ("dns", Fallback("the last answer serves"), Test("last_answer_serves_while_a_lookup")),
