@@ -4,13 +4,13 @@ k8sattributes:
   rules:
     - {apiGroups: [''], resources: [pods, namespaces, nodes], verbs: [get, list, watch]}
     - {apiGroups: [apps], resources: [replicasets], verbs: [get, list, watch]}
-  files: {/opt: $PROGRAMS}
+  files: {/lib: /lib, /lib64: /lib64, /opt: $PROGRAMS}
   spec:
     containers: [{command: [/opt/k8sattributes]}]
 
 vlagent:
   rules: [{apiGroups: [''], resources: [pods, namespaces, nodes], verbs: [get, list, watch]}]
-  files: {/opt: $PROGRAMS, /var/log/containers: /var/log/containers, /var/log/pods: /var/log/pods}
+  files: {/lib: /lib, /lib64: /lib64, /opt: $PROGRAMS, /var/log/containers: /var/log/containers, /var/log/pods: /var/log/pods}
   spec:
     containers:
       # After a restart, the sink is empty, and vlagent reads all logs again.
@@ -28,7 +28,7 @@ vlagent:
 
 kube-state-metrics:
   rules: [{apiGroups: [''], resources: [pods], verbs: [list, watch]}]
-  files: {/opt: $PROGRAMS}
+  files: {/lib: /lib, /lib64: /lib64, /opt: $PROGRAMS}
   spec:
     containers:
       - command: [/opt/kube-state-metrics, --resources=pods, --node=$(NODE_NAME)]
