@@ -177,7 +177,8 @@ pub(super) fn log_path(text: &str) -> Option<LogPath<'_>> {
     let above = text.rsplit_once(name)?.0.rsplit_once('/').map_or("", |(above, _)| above);
     let is_in_pod =
         directory_of_pod(text).is_some() || above.contains("kubepods") || complete_id(above).is_some();
-    (!is_in_pod).then_some(log)
+    let is_below_uid = above.split('/').any(is_uid);
+    (!is_in_pod && !is_below_uid).then_some(log)
 }
 
 /// Returns the name of the container to which a log or a directory of the kubelet belongs. If it is a log,

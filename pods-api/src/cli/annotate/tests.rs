@@ -114,6 +114,7 @@ async fn each_kind_of_key_names_its_pod_and_a_lasting_one_wins() {
         (format!("/var/log/containers/{DATABASE}-{}_shop_main-aa.log", "x".repeat(205)), ""),
         (format!("/var/lib/kubelet/pods/{WEB}/volumes/logs/shop_db_{DATABASE}/main/0.log"), "\tshop/web"),
         (format!("/tmp/{WEB}_dump_1"), "\tshop/web"),
+        (format!("/data/{WEB}/job_run_{request}"), "\tshop/web"),
         (format!("0::/kubepods/besteffort/pod{WEB}/{web}/a_b_{DATABASE}"), "\tshop/web/main"),
         (format!("task_memcg=/kubepods/pod{WEB}/{web}/a_b_{DATABASE},task=app"), "\tshop/web/main"),
         (format!("/run/containerd/k8s.io/{web}/rootfs/data/my_app_logs/web/1.log"), "\tshop/web/main"),
