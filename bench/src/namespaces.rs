@@ -1,8 +1,8 @@
 //! Whether the number of a cluster's namespaces changes what a pod's change costs, and what a client of the
 //! stream of namespaces receives.
 //!
-//! Two servers run side by side, each with a simulated API server. Their nodes have the same pods, in the same
-//! namespaces. Each server has one watch of pods and one of metadata.
+//! Two servers run side by side, each with a simulated API server. Their nodes have the same pods, in the
+//! same namespaces. Each server has one watch of pods and one of metadata.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Gives an agent the pods of its Kubernetes node.
 //!
-//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID, address and [`LogPath`], and
-//!   reports their [`Changes`]. On request, it also has their namespaces, the Node and the cluster's UID.
+//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID, address and [`LogPath`],
+//!   and reports their [`Changes`]. On request, it also has their namespaces, the Node and the cluster's UID.
 //! - A [`ContainerCache`] finds the container of a kernel event, and an [`EventQueue`] does so without ever
 //!   waiting.
 //! - A [`Client`] asks the server what only the server knows, such as the pod of a process.

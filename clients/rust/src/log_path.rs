@@ -8,8 +8,8 @@ const CUT_LINK_LENGTH: usize = 255 - ".log".len();
 /// What the path of a log says. [`Cache::by_log_path`](crate::Cache::by_log_path) finds its pod.
 ///
 /// The kubelet writes the log of each run of a container to `NAMESPACE_POD_UID/CONTAINER/RUN.log`, and links
-/// to it from `POD_NAMESPACE_CONTAINER-ID.log`. No name can contain an underscore, so each part is known by its
-/// place, counted from the end of the path.
+/// to it from `POD_NAMESPACE_CONTAINER-ID.log`. No name can contain an underscore, so each part is known by
+/// its place, counted from the end of the path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogPath<'a> {
     /// A file below `/var/log/pods`, or one of its directories.
