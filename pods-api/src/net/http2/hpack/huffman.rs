@@ -110,16 +110,18 @@ impl BitReader<'_> {
     /// Reads enough for the longest code, unless the input ends.
     fn refill(&mut self) {
         while self.held < LONGEST as u32 {
-            if let Some((word, tail)) = self.rest.split_first_chunk() {
-                self.bits |= u64::from(u32::from_be_bytes(*word)) << (32 - self.held);
-                self.held += 32;
-                self.rest = tail;
-            } else if let Some((&byte, tail)) = self.rest.split_first() {
-                self.bits |= u64::from(byte) << (56 - self.held);
-                self.held += 8;
-                self.rest = tail;
-            } else {
-                break;
+            match self.rest {
+                [a, b, c, d, tail @ ..] => {
+                    self.bits |= u64::from(u32::from_be_bytes([*a, *b, *c, *d])) << (32 - self.held);
+                    self.held += 32;
+                    self.rest = tail;
+                }
+                [byte, tail @ ..] => {
+                    self.bits |= u64::from(*byte) << (56 - self.held);
+                    self.held += 8;
+                    self.rest = tail;
+                }
+                [] => break,
             }
         }
     }
