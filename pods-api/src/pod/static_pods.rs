@@ -304,7 +304,7 @@ impl StaticPods {
         // plugin's answer. Nor is the mirror pod, which an outage or admission can prevent.
         let is_waiting = self.waiting.contains_key(key);
         let has_proof = |uid: &PodUid| entry.is_kept_by_kubelet(uid) || self.with_containers.contains(uid);
-        let needs_proof = self.has_kubelet_list || entry.manifest.as_ref().is_some_and(has_host_network);
+        let needs_proof = || self.has_kubelet_list || entry.manifest.as_ref().is_some_and(has_host_network);
         let mut pod = entry.pod(is_waiting, self.runtime);
         if self.is_path_guessed && !pod.as_ref().is_some_and(|pod| has_proof(&pod.uid)) {
             // If nothing is left of the kubelet's pod, only the manifest remains, as before its first start.
@@ -314,7 +314,7 @@ impl StaticPods {
                 pod.clone_from(&entry.manifest);
             }
             // The kubelet can run a pod of this name from another path.
-            pod = entry.pod_of_other_path(self.runtime).or(pod.filter(|_| !needs_proof));
+            pod = entry.pod_of_other_path(self.runtime).or(pod.filter(|_| !needs_proof()));
         }
 
         // Without a manifest, the pod comes from the kubelet's list or from a mirror pod. It is not served in
