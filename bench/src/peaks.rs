@@ -117,7 +117,7 @@ fn measure(row: &str, plan: PodPlan, figures: &mut Figures, setup: &ExperimentSe
     load::start_ten_agents(&limited.target, &node.kubernetes_socket(), plan.pods)
         .with_context(|| format!("ten agents{}", limited.log_tail()))?;
     figures.add(row, "ten agents", Unit::Bytes, limited.memory()?.peak as f64);
-    figures.add(row, "memory limit", Unit::Bytes, limit as f64);
+    figures.add(row, "memory limit", Unit::LimitBytes, limit as f64);
     Ok(())
 }
 

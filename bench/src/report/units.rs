@@ -11,6 +11,8 @@ use crate::measure::Spread;
 pub(crate) enum Unit {
     Micros,
     Bytes,
+    /// Bytes of a limit, which Kubernetes and systemd state in powers of two.
+    LimitBytes,
     /// Of one CPU, or of a total.
     Percent,
     Count,
@@ -25,6 +27,7 @@ impl Unit {
         match self {
             Self::Micros => micros(value),
             Self::Bytes => bytes(value),
+            Self::LimitBytes => format!("{} MiB", count(value / f64::from(1 << 20))),
             Self::Percent => format!("{}%", significant(value)),
             Self::Count => count(value),
             Self::Factor | Self::Exponent => significant(value),
@@ -39,7 +42,7 @@ impl Unit {
         let is_narrow = width > 0.0 && width < second_place;
         with_range(spread, |value| match self {
             // Such as a number of pods, which is no measurement.
-            Self::Count if width == 0.0 => self.format(value),
+            Self::Count | Self::LimitBytes if width == 0.0 => self.format(value),
             _ if is_narrow => self.format(format!("{value:.2e}").parse().unwrap_or(value)),
             _ => self.format_two_digits(value),
         })
@@ -57,7 +60,7 @@ impl Unit {
     /// Whether a single value is enough to decide about a budget, because other load on the machine hardly
     /// changes it.
     pub(crate) fn is_exact(self) -> bool {
-        matches!(self, Self::Bytes | Self::Count | Self::Exponent)
+        matches!(self, Self::Bytes | Self::LimitBytes | Self::Count | Self::Exponent)
     }
 }
 
@@ -113,6 +116,7 @@ mod tests {
             (Unit::Micros, &[180.0, 384.0, 1_010.0][..], "380 µs (180 µs to 1.0 ms)"),
             (Unit::Micros, &[21_310.0, 21_720.0, 22_040.0], "21.7 ms (21.3 ms to 22.0 ms)"),
             (Unit::Bytes, &[56.1e6], "56 MB"),
+            (Unit::LimitBytes, &[805_306_368.0], "768 MiB"),
             (Unit::Percent, &[0.056, 0.061, 0.107], "0.061% (0.056% to 0.11%)"),
             (Unit::Factor, &[-0.879, 0.964, 1.0], "0.96 (-0.88 to 1.0)"),
             (Unit::Count, &[1_234.0], "1,234"),
