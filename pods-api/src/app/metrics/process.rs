@@ -58,7 +58,7 @@ pub(crate) fn cpu_wait(scrape: &mut Scrape<'_>, wait: Duration) -> fmt::Result {
 
 /// The memory limit of the server's cgroup.
 pub(crate) fn memory_limit(scrape: &mut Scrape<'_>, bytes: Option<u64>) -> fmt::Result {
-    let help = "The lowest memory limit of the server's cgroup and its parents; absent without a limit";
+    let help = "The lowest memory limit or memory.high of the server's cgroup and its parents; absent without a limit";
     scrape.optional_gauge("pods_api_memory_limit_bytes", help, bytes)
 }
 
