@@ -10,7 +10,6 @@ use anyhow::Context as _;
 use pods_api::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
 use pods_api_proto::podsapi::v1::MetadataEvent;
-use pods_api_proto::podsapi::v1::metadata_event::Type;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{WatchPodsEvent, WatchPodsRequest};
 use prost::Message as _;
@@ -44,7 +43,7 @@ struct MeasuredNode {
     namespaces: usize,
     pods: Streaming<WatchPodsEvent>,
     metadata: Streaming<MetadataEvent>,
-    /// The size of the events of `metadata` so far.
+    /// The size of the events of `metadata` that had an object.
     received_bytes: usize,
     server: RunningServer,
     api_server: FakeApiServer,
@@ -157,7 +156,10 @@ impl MeasuredNode {
         for _ in 0..=PODS {
             self.next_pod().await?;
         }
-        while self.next_metadata().await?.r#type() != Type::Synced {}
+        // The namespaces and the Node. After a slow list, they come later than `SYNCED`.
+        for _ in 0..=LOCAL_NAMESPACES {
+            self.next_object().await?;
+        }
         Ok(())
     }
 
@@ -191,7 +193,7 @@ impl MeasuredNode {
             }
         });
         for _ in 0..LOCAL_NAMESPACES {
-            self.next_metadata().await?;
+            self.next_object().await?;
         }
         Ok(())
     }
@@ -201,11 +203,16 @@ impl MeasuredNode {
         Ok(())
     }
 
-    async fn next_metadata(&mut self) -> anyhow::Result<MetadataEvent> {
-        let event =
-            timeout(TIMEOUT, self.metadata.message()).await??.context("the watch of metadata has ended")?;
-        self.received_bytes += event.encoded_len();
-        Ok(event)
+    /// Waits for an event with a namespace or the Node.
+    async fn next_object(&mut self) -> anyhow::Result<()> {
+        loop {
+            let event = timeout(TIMEOUT, self.metadata.message()).await??;
+            let event = event.context("the watch of metadata has ended")?;
+            if event.object.is_some() {
+                self.received_bytes += event.encoded_len();
+                return Ok(());
+            }
+        }
     }
 }
 
