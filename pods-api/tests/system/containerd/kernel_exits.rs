@@ -189,8 +189,14 @@ fn five_hundred_exits_from_the_kernel_agree_with_the_runtime() {
             assert_eq!(code, ending.code.unwrap_or(code), "{}", ending.script);
             pod.wait_for_end(&fixture.watch, code);
         }
-        let confirmed = (round + 1) * PODS;
-        wait_for_metric(&fixture.server, "pods_api_kernel_exits_total{answer=\"confirmed\"}", confirmed);
+        let exits = ((round + 1) * PODS) as f64;
+        let answers = eventually("the runtime's answer to each exit", TIMEOUT, || {
+            let answers = ["confirmed", "other_code", "still_running"].map(|answer| {
+                fixture.server.metric(&format!("pods_api_kernel_exits_total{{answer=\"{answer}\"}}")).unwrap()
+            });
+            (answers.iter().sum::<f64>() >= exits).then_some(answers)
+        });
+        assert_eq!(answers, [exits, 0.0, 0.0], "confirmed, with another code, and still running");
     }
     fixture.server.wait_for_report(&format!("the runtime confirmed {}, contradicted 0", rounds * PODS));
 }
