@@ -68,6 +68,8 @@ enum Step {
     Tracer,
     /// Runs the tests of the transport on Linux 6.1 and 6.12, and those of the eBPF programs on arm64.
     Kernels,
+    /// Runs the blocking tier in a virtual machine with cgroup v2 alone and swap.
+    Ordinary,
     /// Runs the tests of the unsafe code with AddressSanitizer.
     Sanitizer,
     /// Runs the two commands of the README in a fresh clone, in an ordinary container, as root and as another
@@ -148,6 +150,7 @@ impl Step {
             | Self::Status
             | Self::Node
             | Self::Tracer
+            | Self::Ordinary
             | Self::Newcomer
             | Self::Builds
             | Self::Dockerfile
@@ -174,6 +177,7 @@ impl Step {
                 native?;
                 arm64?;
             }
+            Self::Ordinary => test::run_on_ordinary_machine(None)?,
             Self::Sanitizer => test::run_with_sanitizer()?,
             Self::Newcomer => newcomer::run()?,
             Self::Builds => test::run_ignored("test(/^(checkout|cluster::printed)::/)")?,

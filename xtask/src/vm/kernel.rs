@@ -63,6 +63,13 @@ impl Kernel {
         self.find(architecture(), &format!("{name}.ko*"))
     }
 
+    /// Finds the directory with all modules, whose name is the kernel's release.
+    pub(super) fn modules(self) -> Result<PathBuf> {
+        let mut list = self.find(architecture(), "modules.builtin")?;
+        list.pop();
+        Ok(list)
+    }
+
     /// Finds a file of the kernel's packages by a pattern for its name.
     fn find(self, architecture: &str, name: &str) -> Result<PathBuf> {
         let unpacked = self.unpack(architecture)?;

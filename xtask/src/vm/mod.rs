@@ -6,6 +6,7 @@ mod crun;
 mod kernel;
 mod machine;
 mod node;
+pub(crate) mod ordinary;
 mod package;
 mod programs;
 mod supported_node;
@@ -24,6 +25,7 @@ pub(crate) use self::kernel::Kernel;
 use crate::package::{Platform, ReleaseFiles, deb, strip};
 use crate::setup::{self, Purpose};
 use crate::shell::{cargo, lower_priority, read_output, say};
+use crate::test;
 
 /// The arguments of `cargo xtask vm`.
 #[derive(Args)]
@@ -41,6 +43,11 @@ pub(crate) struct Arguments {
     /// Run the server on the largest supported node instead. This needs 6 GB of memory.
     #[arg(long, conflicts_with_all = ["kernels", "node", "package", "arch"])]
     supported_node: bool,
+    /// Run the blocking tier with cgroup v2 alone and swap instead, or the tests that a filterset of nextest
+    /// selects. This needs root and 8 GB of memory.
+    #[arg(long, value_name = "FILTERSET", exclusive = true)]
+    #[expect(clippy::option_option, reason = "this is how clap declares an optional value")]
+    ordinary: Option<Option<String>>,
     /// Build for this architecture, and run the tests of the eBPF programs and the packaged program there
     /// [default kernel: 6.1].
     #[arg(long, value_parser = ["arm64"], conflicts_with_all = ["node", "package"])]
@@ -70,6 +77,9 @@ pub(crate) enum MachineTest {
 
 /// Runs `cargo xtask vm`.
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+    if let Some(filterset) = &arguments.ordinary {
+        return test::run_on_ordinary_machine(filterset.as_deref()).map(|()| ExitCode::SUCCESS);
+    }
     let tests = match (arguments.node, arguments.package, &arguments.kernels[..]) {
         _ if arguments.supported_node => MachineTest::supported_nodes().to_vec(),
         (true, ..) => vec![MachineTest::Node, MachineTest::CrunNode, MachineTest::ChartNode],
