@@ -43,7 +43,8 @@ pub(crate) struct Arguments {
     /// Experiments to run. Results of the others from the same day are kept [default: all].
     #[arg(value_parser = EXPERIMENTS.map(|(name, _)| name))]
     experiments: Vec<String>,
-    /// Take less than half of the time. Shows large changes, but is not precise enough to publish.
+    /// Take less than half of the time. Shows large changes, but is not precise enough to publish, and leaves
+    /// out the last release.
     #[arg(long)]
     quick: bool,
     /// Write the results into docs/performance.md and its plot. All results of the day must be of one build.
@@ -81,6 +82,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let commit = if arguments.publish { Some(commit?) } else { commit.ok() };
     let has_comparison = is_wanted("compare") || (is_root && is_wanted("kernel"));
     let needs_last_release = has_comparison && commit.is_some() && !arguments.quick;
+    if has_comparison && !needs_last_release {
+        say("with --quick or without git, the last release is not measured, so no slowdown fails this run");
+    }
     let release = if needs_last_release { Some(release::last_optimised()?) } else { None };
 
     let started = SystemTime::now();
