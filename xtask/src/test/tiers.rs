@@ -75,7 +75,7 @@ impl Tier {
     pub(super) fn machines(self) -> &'static [MachineTest] {
         match self {
             // The oldest kernel has the strictest verifier, and needs the most fallbacks.
-            Self::Blocking => &[MachineTest::Programs(Kernel::V5_10)],
+            Self::Blocking => &[MachineTest::ProgramsOnOldest],
             Self::Slow => &[
                 MachineTest::Programs(Kernel::V6_1),
                 MachineTest::Programs(Kernel::V6_12),
@@ -105,7 +105,11 @@ mod tests {
     fn each_kernel_is_in_one_tier() {
         let machines = [Tier::Blocking.machines(), Tier::Slow.machines()].concat();
         for kernel in Kernel::ALL {
-            let has_kernel = |test: &&MachineTest| matches!(test, MachineTest::Programs(it) if *it == kernel);
+            let has_kernel = |test: &&MachineTest| match test {
+                MachineTest::Programs(it) => *it == kernel,
+                MachineTest::ProgramsOnOldest => kernel == Kernel::V5_10,
+                _ => false,
+            };
             assert_eq!(machines.iter().filter(has_kernel).count(), 1);
         }
     }

@@ -40,16 +40,16 @@ impl Kernel {
         }
     }
 
-    /// Returns this kernel, or the next one if this is Linux 5.10 and cannot be downloaded. The support of its
-    /// Debian release has ended, so a mirror can remove it at any time.
-    pub(super) fn or_supported(self, architecture: &str) -> Self {
-        if self == Self::V5_10
-            && let Err(error) = self.unpack(architecture)
-        {
-            say(format_args!("SKIPPED Linux 5.10, which cannot be downloaded; using 6.1: {error:#}"));
-            return Self::V6_1;
+    /// Returns Linux 5.10, or 6.1 if that cannot be downloaded. The support of its Debian release has ended,
+    /// so a mirror can remove it at any time.
+    pub(super) fn oldest_available(architecture: &str) -> Self {
+        match Self::V5_10.unpack(architecture) {
+            Ok(_) => Self::V5_10,
+            Err(error) => {
+                say(format_args!("SKIPPED Linux 5.10, which cannot be downloaded; using 6.1: {error:#}"));
+                Self::V6_1
+            }
         }
-        self
     }
 
     /// Finds the kernel's image for an architecture.

@@ -59,6 +59,8 @@ pub(crate) struct Arguments {
 pub(crate) enum MachineTest {
     /// Runs the tests of the eBPF programs with this kernel.
     Programs(Kernel),
+    /// Runs them with the oldest kernel that can be downloaded.
+    ProgramsOnOldest,
     /// Runs the server on a Kubernetes node with cgroup v2.
     Node,
     /// Runs the server on such a node with systemd and crun.
@@ -151,7 +153,10 @@ impl<'a> Machines<'a> {
             self.run_each(|test| {
                 matches!(
                     test,
-                    MachineTest::Programs(_) | MachineTest::Transport(_) | MachineTest::SupportedNode(_)
+                    MachineTest::Programs(_)
+                        | MachineTest::ProgramsOnOldest
+                        | MachineTest::Transport(_)
+                        | MachineTest::SupportedNode(_)
                 )
             })
         });
@@ -210,9 +215,9 @@ impl MachineTest {
     fn run(self, binaries: &Binaries) -> Result<bool> {
         let boot = |kernel, files: Vec<u8>| machine::run(&binaries.platform, kernel, &files);
         let (run, purpose) = match self {
-            Self::Programs(kernel) => {
-                let kernel = kernel.or_supported(binaries.platform.name());
-                (boot(kernel, programs::files(binaries)?)?, "run the eBPF programs")
+            Self::Programs(kernel) => (boot(kernel, programs::files(binaries)?)?, "run the eBPF programs"),
+            Self::ProgramsOnOldest => {
+                return Self::Programs(Kernel::oldest_available(binaries.platform.name())).run(binaries);
             }
             Self::Transport(kernel) => {
                 (boot(kernel, programs::transport_files(binaries)?)?, "run the transport")
