@@ -16,7 +16,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 
@@ -74,9 +74,10 @@ pub(crate) fn namespaces(setup: &ExperimentSetup) -> anyhow::Result<Experiment> 
 
     let title = format!("A node with {PODS} pods in {LOCAL_NAMESPACES} namespaces, and a watch of metadata");
     let mut experiment = Experiment::new("namespaces", title);
-    experiment
-        .notes
-        .push("the bytes are those of the initial sync and of a new label on each namespace".to_owned());
+    experiment.notes.push(
+        "the bytes are those of the objects of the initial sync, and of a new label on each namespace"
+            .to_owned(),
+    );
     experiment.tables.push(figures);
     Ok(experiment)
 }
@@ -205,8 +206,9 @@ impl MeasuredNode {
 
     /// Waits for an event with a namespace or the Node.
     async fn next_object(&mut self) -> anyhow::Result<()> {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let event = timeout(TIMEOUT, self.metadata.message()).await??;
+            let event = timeout_at(deadline, self.metadata.message()).await??;
             let event = event.context("the watch of metadata has ended")?;
             if event.object.is_some() {
                 self.received_bytes += event.encoded_len();
