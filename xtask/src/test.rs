@@ -3,7 +3,7 @@
 //! The stages run one after the other, so that no compiler slows down a node or a virtual machine. nextest
 //! runs last, so that its summary is at the end of the output.
 
-mod emulated;
+mod ordinary;
 mod quick;
 mod skipped;
 mod tiers;
@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 use pods_api_testnode::programs::{self, KUBELET_VARIABLE, OTHER_KUBELETS, VERSION_VARIABLE};
 
-pub(crate) use self::emulated::run as run_on_ordinary_machine;
+pub(crate) use self::ordinary::run as run_on_ordinary_machine;
 pub(crate) use self::quick::PACKAGES as QUICK_PACKAGES;
 use self::tiers::Tier;
 use crate::containerd;
