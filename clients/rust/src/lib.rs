@@ -1,6 +1,6 @@
 //! Gives an agent the pods of its Kubernetes node.
 //!
-//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID, address and [`LogPath`],
+//! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID, address and log path,
 //!   and reports their [`Changes`]. On request, it also has their namespaces, the Node and the cluster's UID.
 //! - A [`ContainerCache`] finds the container of a kernel event, and an [`EventQueue`] does so without ever
 //!   waiting.
@@ -69,6 +69,7 @@ pub use changes::Change;
 pub use client::{Client, Identity, Key};
 pub use containers::{ContainerCache, ContainerChange, ContainerChanges, ContainerMatch, EventQueue, Origin};
 pub use error::Error;
+#[doc(hidden)]
 pub use log_path::LogPath;
 pub use metadata::{MetadataChange, MetadataChanges};
 pub use options::Options;

@@ -114,17 +114,20 @@ impl Watch {
 
     /// Sets whether the watch asks for the missed changes after an error, instead of a sync. The default is
     /// `true`.
+    #[doc(hidden)]
     pub fn resume(self, resumes: bool) -> Self {
         Self { resumes, resume_after: 0, ..self }
     }
 
     /// Sets whether a slow watch skips to the newest state of each pod, instead of failing. The default is
     /// `false`.
+    #[doc(hidden)]
     pub fn coalesce(self, coalesces: bool) -> Self {
         Self { coalesces, ..self }
     }
 
     /// The last revision that a sync or an event has had. The kubelet has none.
+    #[doc(hidden)]
     pub fn revision(&self) -> Option<u64> {
         self.revision
     }
