@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -19,13 +20,15 @@ import (
 // While the server is unreachable, the cache keeps its pods, and connects again with a backoff. Then it gets the changes that it
 // has missed, or replaces all pods in one step.
 //
-// The methods that find one object allocate nothing. They also find deleted pods, by default for a minute: see
+// The methods that find one object allocate nothing. They also find deleted pods, by default for two minutes: see
 // [Options.KeepDeleted].
 type Cache struct {
 	// Guards the other fields. The watches write them, and handlers take changes from their queues.
 	mutex  sync.RWMutex
 	store  store
 	health health
+	// Fires when the next pod has waited long enough for its namespace. It is nil until a pod has waited.
+	waitTimer *time.Timer
 }
 
 // health says whether a cache is current.
@@ -46,19 +49,19 @@ func StartCache(ctx context.Context, options Options) *Cache {
 func StartFilteredCache(ctx context.Context, options Options, selector Selector) *Cache {
 	c, w := newCache(options), newWatch(options, selector)
 	w.mask, w.readsRule = options.cacheMask(), true
+	w.withDeleted = c.store.keepDeleted > 0 && c.store.maxDeleted > 0
 	go c.follow(ctx, w)
-	if options.Namespaces || options.Node {
-		go c.followObjects(ctx, w.sockets, options, selector, w.logger)
-	}
+	go c.followObjects(ctx, w.sockets, options, selector, w.logger)
 	return c
 }
 
 func newCache(options Options) *Cache {
 	return &Cache{
 		store: store{
-			keepDeleted: cmp.Or(options.KeepDeleted, retention),
+			keepDeleted: cmp.Or(options.KeepDeleted, defaultKeepDeleted),
 			maxDeleted:  max(cmp.Or(options.MaxDeleted, defaultMaxDeleted), 0),
 			objects:     newObjectStore(options),
+			waiting:     waitingPods{isEnabled: options.Namespaces},
 			queues:      map[*queue]struct{}{},
 		},
 		health: health{problem: errors.New("the server has not sent all pods yet"), replaced: make(chan struct{})},
@@ -146,7 +149,9 @@ func (c *Cache) ByIP(ip netip.Addr) (Match, bool) {
 // ByLogPath finds the pod and the container that have written a log. The path is that of a file below /var/log/pods,
 // also a rotated one, or of a link in /var/log/containers. These directories can be mounted anywhere. It reads no file.
 //
-// The match has the ID of the run that has written the file, if the cache has seen that run in the pod's status.
+// The match has the ID of the run that has written the file, if the cache has seen that run in the pod's status. There is
+// one exception: the kubelet can begin to count a container's logs from zero again, as in a new sandbox. The path of a file
+// can then give the ID of another run, and only that of a link gives the right one.
 func (c *Cache) ByLogPath(path string) (Match, bool) {
 	log, ok := parseLogPath(path)
 	if !ok {
@@ -160,6 +165,7 @@ func (c *Cache) ByLogPath(path string) (Match, bool) {
 // follow applies the events of a watch until ctx ends.
 func (c *Cache) follow(ctx context.Context, w *watch) {
 	var synced []*entry
+	wasRefused := false
 	for event, err := range w.events(ctx) {
 		switch {
 		case err != nil:
@@ -168,11 +174,15 @@ func (c *Cache) follow(ctx context.Context, w *watch) {
 			}
 			logStale(w.logger, "the cache of pods is stale", c.Stale(), err)
 			c.setHealth(err, IsRefusal(err))
-			synced = nil
+			synced, wasRefused = nil, wasRefused || IsRefusal(err)
 		case event.Type == SyncStarted:
-			synced = nil
+			if wasRefused {
+				// The agent has been admitted, probably also to the namespaces and the Node.
+				c.update(func(s *store) { s.objects.retryDenied() })
+			}
+			synced, wasRefused = nil, false
 		case event.Type == SyncPod:
-			synced = append(synced, &entry{pod: event.Pod, hash: event.hash})
+			synced = append(synced, &entry{pod: event.Pod, hash: event.hash, deletion: event.deletion})
 		case event.Type == SyncDone:
 			c.sync(synced, hiddenBy(w.rule), w.logger)
 			synced = nil
@@ -196,11 +206,11 @@ func logStale(logger *slog.Logger, message string, last, err error) {
 
 // sync replaces all pods, and makes the cache current in the same step.
 func (c *Cache) sync(entries []*entry, hidden hiddenFields, logger *slog.Logger) {
-	c.mutex.Lock()
-	c.store.replace(entries)
-	changed := c.store.finishSync(hidden)
-	c.health.set(nil, false)
-	c.mutex.Unlock()
+	var changed bool
+	c.update(func(s *store) {
+		changed = s.sync(entries, hidden)
+		c.health.set(nil, false)
+	})
 	if changed && hidden.paths != "" {
 		logger.Warn("the access rule hides fields that the cache of pods needs, so its results can be incomplete; "+
 			"add them to the fields of the rule", "fields", hidden.paths)
@@ -210,10 +220,19 @@ func (c *Cache) sync(entries []*entry, hidden hiddenFields, logger *slog.Logger)
 	}
 }
 
+// update changes the store, and then passes those pods to the handlers that need not wait any longer.
 func (c *Cache) update(change func(*store)) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	change(&c.store)
+	switch next, stillWait := c.store.releaseWaiting(); {
+	case stillWait && c.waitTimer == nil:
+		c.waitTimer = time.AfterFunc(time.Until(next), func() { c.update(func(*store) {}) })
+	case stillWait:
+		c.waitTimer.Reset(time.Until(next))
+	case c.waitTimer != nil:
+		c.waitTimer.Stop()
+	}
 }
 
 func (c *Cache) currentHealth() health {

@@ -21,6 +21,9 @@ const (
 	kubeletSocket = "/var/lib/kubelet/pods-api/pods-api.sock"
 )
 
+const closedSocketAdvice = "run as root, or admit the agent: in the chart of pods-api with " +
+	"--set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and otherwise with --socket-mode and --allow of the server"
+
 // sockets chooses between the socket of pods-api and that of the kubelet.
 type sockets struct {
 	preferred, fallback string
@@ -93,7 +96,7 @@ func (c *connection) explain(err error) error {
 		return err
 	}
 	if errors.Is(*dialed, os.ErrPermission) {
-		return status.Errorf(codes.PermissionDenied, "%v; run as root, or set access.socketMode of the chart, or --socket-mode of the server", *dialed)
+		return status.Errorf(codes.PermissionDenied, "%v; %s", *dialed, closedSocketAdvice)
 	}
 	return dialError{status.Newf(codes.Unavailable, "%v; check that pods-api runs, and that this directory is mounted", *dialed)}
 }

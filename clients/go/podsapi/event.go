@@ -35,6 +35,8 @@ type Event struct {
 	Pod *corev1.Pod
 	// The hash of the encoded pod.
 	hash uint64
+	// Set for a deleted pod of a sync, which only a cache asks for.
+	deletion *deletion
 }
 
 // Watch returns a sync of the selected pods, and then every change in order. It stores no pods, and reads only as fast

@@ -15,9 +15,11 @@ import (
 type FakeWriter struct{ cache *Cache }
 
 // NewFakeCache returns a cache that has synced these pods, and the writer that changes it. The cache needs neither a
-// socket nor a goroutine. Its namespaces, its Node and the cluster's UID are not known until the writer puts them.
+// socket nor a goroutine. Its namespaces, its Node and the cluster's UID are not known until the writer puts them. No pod
+// waits for its namespace.
 func NewFakeCache(pods ...*corev1.Pod) (*Cache, *FakeWriter) {
 	w := &FakeWriter{newCache(Options{Namespaces: true, Node: true})}
+	w.cache.store.waiting.isEnabled = false
 	w.SetMetadataStale(nil)
 	w.cache.sync(nil, hiddenFields{}, slog.Default())
 	for _, pod := range pods {
@@ -39,15 +41,16 @@ func (w *FakeWriter) Put(pod *corev1.Pod) {
 	w.cache.update(func(s *store) { s.put(&entry{pod: pod, hash: maphash.Bytes(hashSeed, encoded)}) })
 }
 
-// Delete deletes a pod. As in every cache, the methods that find one pod still find it for a minute.
+// Delete deletes a pod. As in every cache, the methods that find one pod still find it for two minutes.
 func (w *FakeWriter) Delete(uid types.UID) { w.cache.update(func(s *store) { s.remove(uid) }) }
 
 // SetStale makes the cache stale for this reason, or current again with nil.
 func (w *FakeWriter) SetStale(reason error) { w.cache.setHealth(reason, IsRefusal(reason)) }
 
-// PutNamespace adds a copy of a namespace, or replaces the one that has the same name.
+// PutNamespace adds a copy of a namespace, or replaces the one that has the same name. If that has another UID, its pods keep
+// it in [Cache.NamespaceOf], except for running static pods.
 func (w *FakeWriter) PutNamespace(namespace Object) {
-	w.cache.update(func(s *store) { s.objects.put(kindNamespace, namespace.clone()) })
+	w.cache.update(func(s *store) { s.putObject(kindNamespace, namespace.clone()) })
 }
 
 // DeleteNamespace deletes a namespace. As in every cache, it stays as long as the cache has one of its pods.
@@ -57,7 +60,7 @@ func (w *FakeWriter) DeleteNamespace(name string) {
 
 // PutNode sets the Node to a copy of this one.
 func (w *FakeWriter) PutNode(node Object) {
-	w.cache.update(func(s *store) { s.objects.put(kindNode, node.clone()) })
+	w.cache.update(func(s *store) { s.putObject(kindNode, node.clone()) })
 }
 
 // SetClusterUID sets the cluster's UID.
@@ -65,9 +68,13 @@ func (w *FakeWriter) SetClusterUID(uid types.UID) {
 	w.cache.update(func(s *store) { s.objects.setClusterUID(uid) })
 }
 
-// SetMetadataStale makes the namespaces and the Node stale for this reason, or current again with nil.
+// SetMetadataStale makes the namespaces and the Node stale for this reason, or current again with nil. A reason with the code
+// PermissionDenied is a denial by the access rule, after which they are not known.
 func (w *FakeWriter) SetMetadataStale(reason error) {
-	w.cache.update(func(s *store) { s.objects.setProblems(reason, true) })
+	w.cache.update(func(s *store) {
+		s.objects.setStates(stateAfter(reason), reason)
+		s.objects.firstAnswer.set(nil, false)
+	})
 }
 
 // A FakeContainerWriter changes the containers of a unit test, as a [FakeWriter] does for the pods.

@@ -14,7 +14,8 @@ import (
 // Key pods by UID, not by name. A pod that was deleted by force stays until its containers have ended, so OnAdd can get
 // the next pod of that name before OnDelete gets the old one.
 type Handler struct {
-	// OnAdd gets a pod that is new to the handler.
+	// OnAdd gets a pod that is new to the handler. A handler without it counts each addition as received, so it gets the
+	// updates and the deletion of every pod.
 	OnAdd func(pod *corev1.Pod)
 	// OnUpdate gets the state that the handler has got last, and the new one.
 	OnUpdate func(old, pod *corev1.Pod)
@@ -27,21 +28,29 @@ type Handler struct {
 //
 // A slow handler delays nobody else, and holds at most one change for each pod. So it skips states that are over, and
 // pods that have come and gone in the meantime. [Watch] has every event.
+//
+// With [Options.Namespaces], a handler gets a new pod after its namespace. The pod waits for at most a second, and not while
+// the namespaces are stale. It delays no other pod. If it is deleted meanwhile, the handler gets both events.
+//
+// After a refusal, the cache tries again within 30 seconds. To continue once the agent is admitted, call Handle again
+// after a pause.
 func (c *Cache) Handle(ctx context.Context, handler Handler) error {
 	return c.HandleWithSync(ctx, handler, nil)
 }
 
 // HandleWithSync is like [Cache.Handle], and calls onSync once, when the handler has had all initial pods. These are the
 // pods that the cache has now, or else those of its first sync. In onSync, an agent can remove what it has stored about
-// any other pod.
+// any other pod. While an initial pod waits for its namespace, changes of other pods can come before onSync.
 func (c *Cache) HandleWithSync(ctx context.Context, handler Handler, onSync func()) error {
-	q := &queue{waiting: map[types.UID]*list.Element{}, filled: make(chan struct{}, 1)}
+	q := &queue{waiting: map[types.UID]*list.Element{}, filled: make(chan struct{}, 1), skipsAdditions: handler.OnAdd == nil}
 	c.update(func(s *store) {
 		for _, pod := range s.pods() {
-			q.push(change{pod: pod})
+			if !s.waiting.has(pod.UID) {
+				q.push(change{pod: pod})
+			}
 		}
 		if s.synced {
-			q.endInitialPods()
+			s.waiting.endInitialPods(q)
 		}
 		s.queues[q] = struct{}{}
 	})
@@ -73,13 +82,14 @@ func (c *Cache) HandleWithSync(ctx context.Context, handler Handler, onSync func
 }
 
 func (h Handler) call(c change) {
-	switch {
-	case c.deleted && h.OnDelete != nil:
-		h.OnDelete(c.pod)
-	case c.old == nil && h.OnAdd != nil:
+	if c.old == nil && h.OnAdd != nil {
 		h.OnAdd(c.pod)
-	case c.old != nil && !c.deleted && h.OnUpdate != nil:
+	}
+	if c.old != nil && !c.deleted && h.OnUpdate != nil {
 		h.OnUpdate(c.old, c.pod)
+	}
+	if c.deleted && h.OnDelete != nil {
+		h.OnDelete(c.pod)
 	}
 }
 
@@ -88,6 +98,8 @@ func (h Handler) call(c change) {
 type change struct {
 	old, pod *corev1.Pod
 	deleted  bool
+	// Whether the pod was deleted while it waited for its namespace. The handler then gets the addition, too.
+	endedWait bool
 }
 
 // A queue has the changes that wait for one handler, in the order of each pod's first one. The cache's mutex guards it.
@@ -96,13 +108,25 @@ type queue struct {
 	waiting map[types.UID]*list.Element
 	// The watch wakes the handler with this.
 	filled chan struct{}
+	// Whether each addition counts as received at once.
+	skipsAdditions bool
+	// The number of the last initial pod that waits for its namespace. It is 0 unless their end waits for it.
+	lastWaitingInitial int
 }
 
 func (q *queue) push(c change) {
 	element := q.waiting[c.pod.UID]
 	if element == nil {
+		if q.skipsAdditions && c.old == nil && !c.deleted {
+			return
+		}
 		q.waiting[c.pod.UID] = q.changes.PushBack(c)
-	} else if c.old = element.Value.(change).old; c.old == nil && c.deleted {
+		q.wake()
+		return
+	}
+	earlier := element.Value.(change)
+	c.old, c.endedWait = earlier.old, c.endedWait || earlier.endedWait
+	if c.old == nil && c.deleted && !c.endedWait {
 		q.remove(element)
 	} else {
 		element.Value = c
@@ -111,6 +135,7 @@ func (q *queue) push(c change) {
 }
 
 func (q *queue) endInitialPods() {
+	q.lastWaitingInitial = 0
 	q.changes.PushBack(change{})
 	q.wake()
 }

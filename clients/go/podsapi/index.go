@@ -55,10 +55,15 @@ func (i index[K]) all(key K) iter.Seq[*entry] {
 	}
 }
 
-// best returns the newest entry of the highest rank, or nil.
+// best returns the newest entry of the highest rank, or nil. Of deleted pods, the newest is the one that has left last.
 func (i index[K]) best(key K) (best *entry) {
 	for e := range i.all(key) {
-		if !e.expired() && (best == nil || e.rank() >= best.rank()) {
+		switch {
+		case e.expired():
+		case best == nil:
+			best = e
+		case e.deleted() && best.deleted() && e.deletion.at.Before(best.deletion.at):
+		case e.rank() >= best.rank():
 			best = e
 		}
 	}

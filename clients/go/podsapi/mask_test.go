@@ -3,6 +3,7 @@
 package podsapi
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -16,4 +17,9 @@ func TestCacheGetsItsFieldsBesideUpTo45PathsOfTheAgent(t *testing.T) {
 		equal(t, hiddenBy("uid=0,fields="+strings.Join(paths, "+")).paths, "")
 		equal(t, slices.Contains(paths, "spec.containers"), false)
 	}
+}
+
+func TestCacheAddsTheFieldsOfTheSharedList(t *testing.T) {
+	_, listed, _ := strings.Cut(string(must(os.ReadFile("testdata/cache_fields.txt"))), "\n")
+	equal(t, strings.Join(cacheFields(), "\n")+"\n", listed)
 }

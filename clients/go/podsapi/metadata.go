@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
 
@@ -33,8 +34,19 @@ type MetadataHandler struct {
 	OnClusterUID func(uid types.UID)
 }
 
-// Namespace returns the namespace of one of the cache's pods. It needs [Options.Namespaces]. The error wraps
+// NamespaceOf returns the namespace that a pod of the cache belongs to. It needs [Options.Namespaces]. The error wraps
 // [ErrNotKnown].
+//
+// A namespace can be deleted and created again, for another tenant. An old pod then gives the old namespace or an error, but
+// never the new one. A running static pod has the namespace that has its name now.
+func (c *Cache) NamespaceOf(pod *corev1.Pod) (*Object, error) {
+	c.mutex.RLock()
+	defer c.mutex.RUnlock()
+	return c.store.objects.namespaceOf(pod.UID)
+}
+
+// Namespace returns the newest namespace with this name, if the cache has a pod in it. It needs [Options.Namespaces]. The
+// error wraps [ErrNotKnown]. For the namespace of a pod, use [Cache.NamespaceOf].
 //
 // A namespace stays as long as the cache has one of its pods, also a deleted one. The first pod of a namespace can
 // arrive a moment before it.
@@ -47,7 +59,8 @@ func (c *Cache) Namespace(name string) (*Object, error) {
 	return nil, c.store.objects.kinds[kindNamespace].notKnown
 }
 
-// Node returns the Node on which the agent runs. It needs [Options.Node]. The error wraps [ErrNotKnown].
+// Node returns the Node on which the agent runs. It needs [Options.Node]. The error wraps [ErrNotKnown]. A deleted
+// Node stays as long as the cache has a pod.
 func (c *Cache) Node() (*Object, error) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()
@@ -77,17 +90,24 @@ func (c *Cache) MetadataStale() error {
 }
 
 // HandleMetadata calls the handler for the cluster's UID, the Node and each namespace, and then for each change, all in
-// the calling goroutine. A slow handler skips states that are over. It returns only when ctx has ended.
+// the calling goroutine. A slow handler skips states that are over.
+//
+// It returns only with an error: when ctx or the cache has ended, or when the access rule or the mode of the socket denies
+// the agent these objects. Before a denial, the handler learns that they are no longer known. The cache tries again within
+// 30 seconds, so call HandleMetadata again after a pause. It waits through all other problems: see [Cache.MetadataStale].
 func (c *Cache) HandleMetadata(ctx context.Context, handler MetadataHandler) error {
 	var known objects
 	for ctx.Err() == nil {
 		c.mutex.RLock()
-		current, changed := c.store.objects.objects, c.store.objects.changed
+		current, changed, lasting := c.store.objects.objects, c.store.objects.changed, c.store.objects.lasting
 		current.namespaces = maps.Clone(current.namespaces)
 		c.mutex.RUnlock()
 
 		handler.call(known, current)
 		known = current
+		if lasting != nil {
+			return lasting
+		}
 		select {
 		case <-changed:
 		case <-ctx.Done():

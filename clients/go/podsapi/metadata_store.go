@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"k8s.io/apimachinery/pkg/types"
 )
 
@@ -12,6 +14,34 @@ const (
 	kindNamespace = iota + 1
 	kindNode
 )
+
+// An objectState says what the cache knows about one kind.
+type objectState int
+
+const (
+	// The stream has neither sent a status nor failed.
+	stateAwaited objectState = iota
+	stateCurrent
+	// The server does not follow the API server, or the cache has no stream. The last known objects stay.
+	stateStale
+	// The API server refuses the server. The cache has no objects.
+	stateForbidden
+	// The server refuses the agent. The cache has no objects.
+	stateDenied
+	stateEnded
+)
+
+// stateAfter returns the state after the stream has ended with an error.
+func stateAfter(err error) objectState {
+	switch status.Code(err) {
+	case codes.OK:
+		return stateCurrent
+	case codes.PermissionDenied:
+		return stateDenied
+	default:
+		return stateStale
+	}
+}
 
 var errNotSent = errors.New("the server has not sent the namespaces and the Node yet")
 
@@ -30,14 +60,25 @@ type objectStore struct {
 	pods map[string]int
 	// The namespaces that the server has removed, and that stay for these pods.
 	removed map[string]bool
+	// The same for the Node, which stays for all pods.
+	isNodeRemoved bool
+	// The namespace of each pod.
+	ofPods map[types.UID]podNamespace
+	// Whether the server tells these. Otherwise, the cache assigns them by their names.
+	areToldByServer bool
+	// The denial or the end of the cache, with which handlers return.
+	lasting error
+	// Ends the pause before the next call.
+	retry chan struct{}
 	// Its problem is nil once the server has sent the objects, or has refused to.
 	firstAnswer health
-	// Closed and replaced when the objects change.
+	// Closed and replaced when the objects change, or lasting does.
 	changed chan struct{}
 }
 
 type kindState struct {
 	isWanted bool
+	state    objectState
 	// Why the objects can be outdated, or are not known.
 	problem error
 	// The error for a missing object. It is made in advance, so that a read allocates nothing.
@@ -47,13 +88,14 @@ type kindState struct {
 func newObjectStore(options Options) objectStore {
 	s := objectStore{
 		objects: objects{namespaces: map[string]*Object{}}, pods: map[string]int{}, removed: map[string]bool{},
+		ofPods: map[types.UID]podNamespace{}, retry: make(chan struct{}, 1),
 		firstAnswer: health{replaced: make(chan struct{})}, changed: make(chan struct{}),
 	}
 	s.kinds[kindNamespace] = kindState{isWanted: options.Namespaces, notKnown: fmt.Errorf("%w: set Options.Namespaces", ErrNotKnown)}
 	s.kinds[kindNode] = kindState{isWanted: options.Node, notKnown: fmt.Errorf("%w: set Options.Node", ErrNotKnown)}
 	if options.Namespaces || options.Node {
 		s.firstAnswer.problem = errNotSent
-		s.setProblems(errNotSent, false)
+		s.setStates(stateAwaited, errNotSent)
 	}
 	return s
 }
@@ -65,32 +107,68 @@ func (s *objectStore) problem() error {
 	return s.kinds[kindNode].problem
 }
 
-func (s *objectStore) setProblem(kind int, problem error) {
-	state := &s.kinds[kind]
-	if !state.isWanted {
+// setState drops the objects of a kind if the state is a refusal.
+func (s *objectStore) setState(kind int, state objectState, problem error) {
+	s.lasting = nil
+	if state == stateDenied || state == stateEnded {
+		s.lasting = problem
+	}
+	s.notify()
+
+	k := &s.kinds[kind]
+	if !k.isWanted {
 		return
 	}
-	state.problem = problem
+	k.state, k.problem = state, problem
 	if problem == nil {
-		state.notKnown = fmt.Errorf("%w: the server has not sent this object", ErrNotKnown)
+		k.notKnown = fmt.Errorf("%w: the server has not sent this object", ErrNotKnown)
 	} else {
-		state.notKnown = fmt.Errorf("%w: %w", ErrNotKnown, problem)
+		k.notKnown = fmt.Errorf("%w: %w", ErrNotKnown, problem)
+	}
+
+	switch {
+	case state != stateForbidden && state != stateDenied:
+	case kind == kindNode:
+		s.node, s.isNodeRemoved = nil, false
+	default:
+		clear(s.namespaces)
+		clear(s.removed)
+		clear(s.ofPods)
+		s.clusterUID = ""
 	}
 }
 
-// setProblems sets the problem of both kinds. isAnswer says whether the wait for the first sync ends with it.
-func (s *objectStore) setProblems(problem error, isAnswer bool) {
-	s.setProblem(kindNamespace, problem)
-	s.setProblem(kindNode, problem)
-	if isAnswer {
+func (s *objectStore) setStates(state objectState, problem error) {
+	s.setState(kindNamespace, state, problem)
+	s.setState(kindNode, state, problem)
+}
+
+// fail notes why the cache has no stream. A refusal ends the wait for the first sync.
+func (s *objectStore) fail(err error) {
+	s.setStates(stateAfter(err), err)
+	if IsRefusal(err) {
 		s.firstAnswer.set(nil, false)
 	} else if s.firstAnswer.problem != nil {
-		s.firstAnswer.set(problem, false)
+		s.firstAnswer.set(err, false)
+	}
+}
+
+// retryDenied repeats a denied call at once. Pods and the first sync wait for its answer, as they do at the start.
+func (s *objectStore) retryDenied() {
+	if s.kinds[kindNamespace].state != stateDenied && s.kinds[kindNode].state != stateDenied {
+		return
+	}
+	s.setStates(stateAwaited, errNotSent)
+	s.firstAnswer.set(errNotSent, false)
+	select {
+	case s.retry <- struct{}{}:
+	default:
 	}
 }
 
 func (s *objectStore) put(kind int, object *Object) {
 	if kind == kindNode {
+		s.isNodeRemoved = false
 		if !object.equal(s.node) {
 			s.node = object
 			s.notify()
@@ -100,14 +178,18 @@ func (s *objectStore) put(kind int, object *Object) {
 	delete(s.removed, object.Name)
 	if !object.equal(s.namespaces[object.Name]) {
 		s.namespaces[object.Name] = object
+		s.updateForPods(object)
 		s.notify()
 	}
 }
 
+// remove removes an object, or marks it if it stays for pods.
 func (s *objectStore) remove(kind int, name string) {
 	switch {
+	case kind == kindNode && len(s.pods) > 0:
+		s.isNodeRemoved = true
 	case kind == kindNode:
-		s.node = nil
+		s.node, s.isNodeRemoved = nil, false
 		s.notify()
 	case s.namespaces[name] == nil:
 	case s.pods[name] > 0:
@@ -152,6 +234,9 @@ func (s *objectStore) countPod(namespace string, difference int) {
 	delete(s.pods, namespace)
 	if s.removed[namespace] {
 		s.remove(kindNamespace, namespace)
+	}
+	if s.isNodeRemoved {
+		s.remove(kindNode, "")
 	}
 }
 

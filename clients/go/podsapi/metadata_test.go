@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,10 +14,11 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
 
-const stateOutdated, stateForbidden = 2, 4
+const sentOutdated = 2
 
 func (c fakeCall) sendObject(eventType, kind uint64, name, tenant string) {
 	object := textField(1, name) + textField(3, textField(1, "tenant")+textField(2, tenant))
@@ -56,20 +58,28 @@ func TestCacheFollowsNamespacesAndTheNodeOverALostConnection(t *testing.T) {
 
 	// One kind does not wait for the other, but the first sync waits for both.
 	call.sendObject(objectUpdated, kindNode, "node-1", "all")
-	call.sendStatus(kindNode, stateCurrent, "", "")
+	call.sendStatus(kindNode, sentCurrent, "", "")
 	equal(t, <-changes, "node all")
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	equal(t, errors.Is(c.WaitForSync(ended), errNotSent), true)
 	call.sendObject(objectUpdated, kindNamespace, "other", "b")
 	call.sendObject(objectUpdated, kindNamespace, "shop", "a")
-	call.sendStatus(kindNamespace, stateCurrent, "", "c1")
+	call.sendStatus(kindNamespace, sentCurrent, "", "c1")
 	call.SendMsg([]byte(integerField(1, objectsSynced)))
 	equal(t, c.WaitForSync(t.Context()), nil)
 	equal(t, c.MetadataStale(), nil)
 	equal(t, fmt.Sprint(tenant(must(c.Namespace("shop"))), tenant(must(c.Node())), must(c.ClusterUID())), "aallc1")
 	equal(t, <-changes+", "+<-changes+", "+<-changes, "cluster c1, other b, shop a")
-	equal(t, testing.AllocsPerRun(100, func() { c.Namespace("shop"); c.Namespace("missing"); c.Node(); c.ClusterUID() }), 0)
+	own, other := pod("a"), pod("b")
+	equal(t, testing.AllocsPerRun(100, func() {
+		c.Namespace("shop")
+		c.Namespace("missing")
+		c.NamespaceOf(own)
+		c.NamespaceOf(other)
+		c.Node()
+		c.ClusterUID()
+	}), 0)
 	call.sendObject(objectUpdated, kindNamespace, "shop", "a2")
 	equal(t, <-changes, "shop a2")
 
@@ -78,11 +88,11 @@ func TestCacheFollowsNamespacesAndTheNodeOverALostConnection(t *testing.T) {
 	call = <-s.metadataCalls
 	equal(t, status.Code(c.MetadataStale()), codes.Unavailable)
 	call.sendObject(objectUpdated, kindNode, "node-1", "all")
-	call.sendStatus(kindNode, stateCurrent, "", "")
-	call.sendStatus(kindNamespace, stateOutdated, "an outage", "c1")
+	call.sendStatus(kindNode, sentCurrent, "", "")
+	call.sendStatus(kindNamespace, sentOutdated, "an outage", "c1")
 	equal(t, <-changes, "other none")
 	equal(t, tenant(must(c.Namespace("shop")))+", "+c.MetadataStale().Error(), "a2, an outage")
-	call.sendObject(objectRemoved, kindNode, "node-1", "")
+	call.sendStatus(kindNode, sentForbidden, "grant list", "")
 	equal(t, <-changes, "node none")
 }
 
@@ -91,7 +101,7 @@ func TestPodsWorkIfNamespacesAreNotKnown(t *testing.T) {
 		"install pods-api 0.11.0": func(call fakeCall) { call.end <- status.Error(codes.Unimplemented, "unknown service") },
 		"add metadata":            func(call fakeCall) { call.end <- status.Error(codes.PermissionDenied, "add metadata") },
 		"grant list": func(call fakeCall) {
-			call.sendStatus(kindNamespace, stateForbidden, "grant list", "")
+			call.sendStatus(kindNamespace, sentForbidden, "grant list", "")
 			call.SendMsg([]byte(integerField(1, objectsSynced)))
 		},
 	} {
@@ -101,7 +111,7 @@ func TestPodsWorkIfNamespacesAreNotKnown(t *testing.T) {
 		call := <-s.metadataCalls
 		var request []byte
 		call.RecvMsg(&request)
-		equal(t, string(request), integerField(1, kindNamespace))
+		equal(t, string(request), integerField(1, kindNamespace)+integerField(2, 1))
 		answer(call)
 		equal(t, errors.Join(c.WaitForSync(t.Context()), c.Stale()), nil)
 		_, ofNamespace := c.Namespace("shop")
@@ -124,7 +134,7 @@ func TestNamespaceStaysAsLongAsOneOfItsPods(t *testing.T) {
 		writer.Put(pod("a", runs("2")))
 		writer.Delete("a")
 		writer.DeleteNamespace("shop")
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Minute)
 		writer.Put(podWithUID("b"))
 		equal(t, tenant(must(c.Namespace("shop"))), "a")
 		time.Sleep(time.Second)
@@ -132,4 +142,76 @@ func TestNamespaceStaysAsLongAsOneOfItsPods(t *testing.T) {
 		equal(t, <-changes, "shop none")
 		equal(t, len(c.store.objects.pods)+len(c.store.objects.removed), 1)
 	})
+}
+
+func TestMetadataHandlerReturnsOnlyAtADenialAndAtTheEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, writer := NewFakeCache(pod("a"))
+		writer.PutNamespace(Object{Name: "shop", Labels: map[string]string{"tenant": "a"}})
+		calls := make(chan string, 8)
+		go func() {
+			onNamespace := func(_ string, namespace *Object) { calls <- tenant(namespace) }
+			calls <- status.Code(c.HandleMetadata(t.Context(), MetadataHandler{OnNamespace: onNamespace})).String()
+		}()
+		for _, reason := range []error{errNoMetadata, errors.New("an outage"), status.Error(codes.PermissionDenied, "")} {
+			writer.SetMetadataStale(reason)
+			synctest.Wait()
+		}
+		equal(t, [...]string{<-calls, <-calls, <-calls}, [...]string{"a", "none", "PermissionDenied"})
+	})
+	for _, options := range []Options{{}, {Node: true}} {
+		ctx, end := context.WithCancel(t.Context())
+		options.Socket = serve(t).socket
+		c := StartCache(ctx, options)
+		end()
+		equal(t, c.HandleMetadata(t.Context(), MetadataHandler{}).Error(), "the cache has ended: context canceled")
+	}
+}
+
+func TestFakeCacheNeverWaitsAndKnowsTheNamespacesOfItsPods(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, writer := NewFakeCache()
+		changes, start := handle(t.Context(), c), time.Now()
+		writer.Put(pod("old"))
+		equal(t, <-changes, "add c-old")
+		equal(t, time.Since(start), 0)
+		for _, tenant := range []string{"first", "second"} {
+			writer.PutNamespace(Object{Name: "shop", UID: types.UID(tenant), Labels: map[string]string{"tenant": tenant}})
+		}
+		writer.Put(pod("new"))
+		equal(t, tenant(must(c.NamespaceOf(pod("old"))))+" "+tenant(must(c.NamespaceOf(pod("new")))), "first second")
+	})
+}
+
+func TestDeniedAgentWorksOnceItIsAdmitted(t *testing.T) {
+	s := serve(t)
+	// Only the stream of pods tries again by itself within the test.
+	c, w := newCache(Options{Namespaces: true}), newWatch(Options{Socket: s.socket}, Selector{})
+	w.retries.afterRefusal = time.Millisecond
+	go c.follow(t.Context(), w)
+	go c.followObjects(t.Context(), w.sockets, Options{Namespaces: true}, Selector{}, w.logger)
+	for _, calls := range []chan fakeCall{s.calls, s.metadataCalls} {
+		(<-calls).end <- status.Error(codes.PermissionDenied, "no rule")
+	}
+	equal(t, status.Code(c.Handle(t.Context(), Handler{})), codes.PermissionDenied)
+	equal(t, status.Code(c.HandleMetadata(t.Context(), MetadataHandler{})), codes.PermissionDenied)
+
+	s.accept(t, "0").sync(1, pod("a"))
+	call := <-s.metadataCalls
+	call.sendObject(objectUpdated, kindNamespace, "shop", "a")
+	call.sendStatus(kindNamespace, sentCurrent, "", "c1")
+	equal(t, <-handleMetadata(t.Context(), c), "cluster c1")
+	for health := c.currentHealth(); health.problem != nil; health = c.currentHealth() {
+		<-health.replaced
+	}
+	added := make(chan string, 1)
+	go c.Handle(t.Context(), Handler{OnAdd: func(p *corev1.Pod) { added <- tenant(must(c.NamespaceOf(p))) }})
+	equal(t, <-added, "a")
+}
+
+func TestErrorOfAClosedSocketShowsTheValueOfTheChart(t *testing.T) {
+	c, dialed := &connection{}, error(os.ErrPermission)
+	c.dialed.Store(&dialed)
+	err := c.explain(status.Error(codes.Unavailable, ""))
+	equal(t, IsRefusal(err) && strings.Contains(err.Error(), "--set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT"), true)
 }

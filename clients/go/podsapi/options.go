@@ -25,12 +25,12 @@ type Options struct {
 	Fields []string
 	// Logger gets a warning when a cache loses its watch. The default is [slog.Default].
 	Logger *slog.Logger
-	// Namespaces makes a cache keep the namespaces of its pods, and the cluster's UID. See [Cache.Namespace].
+	// Namespaces makes a cache keep the namespaces of its pods, and the cluster's UID. See [Cache.NamespaceOf].
 	Namespaces bool
 	// Node makes a cache keep the Node. See [Cache.Node].
 	Node bool
-	// KeepDeleted is how long a cache still finds a deleted pod. The default is one minute, and a negative value means
-	// not at all.
+	// KeepDeleted is how long a cache still finds a deleted pod. The default is two minutes, and a negative value means
+	// not at all. A new cache also gets the pods that the server still has as deleted ones.
 	KeepDeleted time.Duration
 	// MaxDeleted is the most deleted pods that a cache keeps. It evicts the oldest ones first. The default is 4,096.
 	MaxDeleted int

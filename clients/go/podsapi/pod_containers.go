@@ -24,7 +24,8 @@ func ContainerSpec(pod *corev1.Pod, name string) *corev1.Container {
 	return nil
 }
 
-// ContainerStatus is like [ContainerSpec], for the status of the container.
+// ContainerStatus is like [ContainerSpec], for the status of the container. The status describes the newest run, so its
+// ID and its image need not be those of the run that has written a log.
 func ContainerStatus(pod *corev1.Pod, name string) *corev1.ContainerStatus {
 	for status := range statuses(pod) {
 		if status.Name == name {

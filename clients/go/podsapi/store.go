@@ -12,8 +12,10 @@ import (
 )
 
 const (
-	// How long a released address and a removed container are still found, and by default a deleted pod.
+	// How long a released address and a removed container are still found.
 	retention = time.Minute
+	// The kubelet keeps the logs of a deleted pod for up to a minute.
+	defaultKeepDeleted = 2 * time.Minute
 	// If more pods are deleted within their time, the oldest are evicted early.
 	defaultMaxDeleted = 4096
 	// The maps are built anew after this many evictions.
@@ -32,6 +34,7 @@ type store struct {
 	maxDeleted  int
 	evictions   int
 	objects     objectStore
+	waiting     waitingPods
 	shared      sharedParts
 	queues      map[*queue]struct{}
 	hidden      hiddenFields
@@ -70,20 +73,36 @@ func (s *store) replace(entries []*entry) {
 	}
 }
 
-// finishSync notes that the store has all pods, and what the access rule hides in them. It reports whether that differs
-// from the last sync.
-func (s *store) finishSync(hidden hiddenFields) (changed bool) {
+// sync makes these the pods of the node, and adds the deleted ones among them. hidden is what the access rule hides in
+// them. It reports whether that differs from the last sync.
+func (s *store) sync(entries []*entry, hidden hiddenFields) (changed bool) {
+	s.replace(slices.DeleteFunc(slices.Clone(entries), (*entry).deleted))
 	if changed = s.hidden.paths != hidden.paths; changed {
 		// Deleted pods still lack what the former rule has hidden.
 		s.evict(0)
 	}
+	s.addDeleted(entries)
 	if !s.synced {
 		for queue := range s.queues {
-			queue.endInitialPods()
+			s.waiting.endInitialPods(queue)
 		}
 	}
 	s.hidden, s.synced = hidden, true
 	return changed
+}
+
+// addDeleted adds the deleted pods of a sync. No handler learns of them.
+func (s *store) addDeleted(entries []*entry) {
+	for _, e := range entries {
+		if old := s.uids[e.pod.UID]; e.deleted() && (old == nil || old.deleted()) {
+			e.deletion.keep = s.keepDeleted
+			s.insert(e)
+			s.deleted = append(s.deleted, e)
+		}
+	}
+	s.deleted = slices.DeleteFunc(s.deleted, func(e *entry) bool { return s.uids[e.pod.UID] != e })
+	slices.SortStableFunc(s.deleted, func(a, b *entry) int { return a.deletion.at.Compare(b.deletion.at) })
+	s.evict(s.maxDeleted)
 }
 
 // replaceStatic makes these the static pods of the node, and keeps all other pods.
@@ -107,15 +126,31 @@ func uidsOf(entries []*entry) map[types.UID]bool {
 
 func (s *store) put(e *entry) {
 	next := change{pod: e.pod}
+	if old := s.uids[e.pod.UID]; old != nil && !old.deleted() {
+		if old.hash == e.hash {
+			return
+		}
+		next.old = old.pod
+	}
+	s.insert(e)
+	// An outdated namespace can be an earlier one of the same name.
+	if s.objects.kinds[kindNamespace].state == stateCurrent {
+		s.objects.assignByName(e.pod)
+	}
+	switch {
+	case next.old == nil && s.waiting.isEnabled && s.objects.expectsNamespaceOf(e.pod):
+		s.waiting.add(e.pod.UID)
+	case !s.waiting.has(e.pod.UID):
+		s.report(next)
+	}
+	s.evict(s.maxDeleted)
+}
+
+// insert adds an entry, or replaces the one that has the same UID.
+func (s *store) insert(e *entry) {
 	var former []container
 	old := s.uids[e.pod.UID]
 	if old != nil {
-		if !old.deleted() {
-			if old.hash == e.hash {
-				return
-			}
-			next.old = old.pod
-		}
 		former = old.containers
 		s.setIndexed(old, false)
 	}
@@ -127,23 +162,27 @@ func (s *store) put(e *entry) {
 	if old != nil {
 		s.objects.countPod(old.pod.Namespace, -1)
 	}
-	s.finish(next)
 }
 
 func (s *store) remove(uid types.UID) {
-	if e := s.uids[uid]; e != nil && !e.deleted() {
-		e.deletion = &deletion{at: time.Now(), keep: s.keepDeleted}
-		s.deleted = append(s.deleted, e)
-		s.finish(change{old: e.pod, pod: e.pod, deleted: true})
+	e := s.uids[uid]
+	if e == nil || e.deleted() {
+		return
 	}
+	e.deletion = &deletion{at: time.Now(), keep: s.keepDeleted}
+	s.deleted = append(s.deleted, e)
+	if s.waiting.remove(uid) {
+		s.report(change{pod: e.pod, deleted: true, endedWait: true})
+	} else {
+		s.report(change{old: e.pod, pod: e.pod, deleted: true})
+	}
+	s.evict(s.maxDeleted)
 }
 
-// finish reports a change, and evicts deleted pods.
-func (s *store) finish(c change) {
+func (s *store) report(c change) {
 	for queue := range s.queues {
 		queue.push(c)
 	}
-	s.evict(s.maxDeleted)
 }
 
 // evict removes the deleted pods that have expired, and the oldest ones beyond the limit.
@@ -153,6 +192,7 @@ func (s *store) evict(limit int) {
 			delete(s.uids, e.pod.UID)
 			s.setIndexed(e, false)
 			s.objects.countPod(e.pod.Namespace, -1)
+			s.objects.podIsEvicted(e.pod.UID)
 		}
 		s.deleted[0] = nil
 		s.deleted = s.deleted[1:]
@@ -163,6 +203,7 @@ func (s *store) evict(limit int) {
 		s.evictions = 0
 		s.uids, s.names = maps.Collect(maps.All(s.uids)), s.names.rebuilt()
 		s.containers, s.addresses = s.containers.rebuilt(), s.addresses.rebuilt()
+		s.objects.ofPods = maps.Collect(maps.All(s.objects.ofPods))
 	}
 }
 

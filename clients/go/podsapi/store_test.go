@@ -110,7 +110,7 @@ func TestAddressLeadsToItsOwnerOrElseTheLastOne(t *testing.T) {
 	})
 }
 
-func TestDeletedPodIsFoundForAMinute(t *testing.T) {
+func TestDeletedPodIsFoundForTwoMinutesAndItsAddressForOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := set(set(newCache(Options{}), pod("a")))
 		reads := func() [4]string {
@@ -119,12 +119,14 @@ func TestDeletedPodIsFoundForAMinute(t *testing.T) {
 		time.Sleep(time.Minute)
 		equal(t, reads(), [...]string{"a deleted", "a deleted", "a main deleted", "a deleted released"})
 		equal(t, len(c.List()), 0)
+		time.Sleep(time.Minute)
+		equal(t, reads(), [...]string{"a deleted", "a deleted", "a main deleted", "none"})
 		time.Sleep(time.Second)
 		equal(t, reads(), [...]string{"none", "none", "none", "none"})
 
 		// The UID of a static pod can come back. The end of its first life must not evict it.
 		set(set(set(c, pod("a"))), pod("a"))
-		time.Sleep(2 * time.Minute)
+		time.Sleep(3 * time.Minute)
 		set(c, pod("a"), pod("b", terminating))
 		equal(t, reads(), [...]string{"a", "a", "a main", "a"})
 	})
@@ -210,6 +212,25 @@ func TestSlowHandlerGetsOneChangeForEachPod(t *testing.T) {
 		set(c, pod("a", runs("2")), pod("b", runs("last")), pod("brief"))
 		set(c, pod("a", runs("3")), pod("new"))
 		for _, want := range []string{"add c-b", "update c-a 3", "delete last", "add c-new"} {
+			equal(t, <-changes, want)
+		}
+	})
+}
+
+func TestSlowHandlerWithoutOnAddGetsTheChangesOfNewPods(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := set(newCache(Options{}), pod("a"))
+		changes := make(chan string)
+		go c.Handle(t.Context(), Handler{
+			OnUpdate: func(old, p *corev1.Pod) { changes <- "update " + old.Status.ContainerStatuses[0].ContainerID },
+			OnDelete: func(p *corev1.Pod) { changes <- "delete " + string(p.UID) },
+		})
+		synctest.Wait()
+		set(c)
+		synctest.Wait()
+		set(c, pod("web"), pod("job"))
+		set(c, pod("web", runs("2")))
+		for _, want := range []string{"delete a", "delete job", "update containerd://c-web"} {
 			equal(t, <-changes, want)
 		}
 	})

@@ -20,6 +20,8 @@ type streamCall struct {
 	what string
 	// The error at a server that lacks the method.
 	unimplemented error
+	// Ends the pause between two calls. It can be nil.
+	retry <-chan struct{}
 }
 
 // repeat makes one call after the other, with a backoff, until ctx ends. read follows a call to its end, and failed gets
@@ -36,7 +38,11 @@ func (s streamCall) repeat(ctx context.Context, sockets *sockets, read func(grpc
 			err = s.unimplemented
 		}
 		failed(fmt.Errorf("watching %s at %s: %w", s.what, socket, err))
-		sleep(ctx, retries.after(start, err))
+		select {
+		case <-time.After(retries.after(start, err)):
+		case <-s.retry:
+		case <-ctx.Done():
+		}
 	}
 }
 

@@ -52,9 +52,12 @@ type watch struct {
 	mask     string
 	selector Selector
 	logger   *slog.Logger
+	retries  retryPause
 	// Whether the watch asks for its access rule before each sync, and the answer.
 	readsRule bool
 	rule      string
+	// Whether each sync also asks for the pods that were deleted recently.
+	withDeleted bool
 	// The next call continues after this revision. With 0, it begins with all pods.
 	revision uint64
 	// Whether the last complete sync, or an event since then, had a pod of the API server.
@@ -67,6 +70,8 @@ type watch struct {
 type message struct {
 	kind     int
 	revision uint64
+	// The age of a deleted pod in a sync.
+	deletedMsAgo uint64
 	// nil if the message has no pod.
 	pod  *corev1.Pod
 	hash uint64
@@ -92,7 +97,6 @@ func (w *watch) events(ctx context.Context) iter.Seq2[Event, error] {
 }
 
 func (w *watch) run(ctx context.Context, emit func(Event, error)) {
-	var retries retryPause
 	for ctx.Err() == nil {
 		socket, start := w.sockets.choose(), time.Now()
 		err := w.call(ctx, socket, func(event Event) { emit(event, nil) })
@@ -105,22 +109,27 @@ func (w *watch) run(ctx context.Context, emit func(Event, error)) {
 			continue
 		}
 		emit(Event{}, fmt.Errorf("watching the pods at %s: %w", socket, err))
-		sleep(ctx, retries.after(start, err))
+		sleep(ctx, w.retries.after(start, err))
 	}
 }
 
-// A retryPause is the last pause between two calls, without its jitter.
-type retryPause time.Duration
+// A retryPause chooses the pauses between calls.
+type retryPause struct {
+	// The last one, without its jitter.
+	last time.Duration
+	// The default is retryAfterRefusal.
+	afterRefusal time.Duration
+}
 
 // after returns the pause after a call that began at start, and has failed.
 func (r *retryPause) after(start time.Time, err error) time.Duration {
-	pause := min(max(2*time.Duration(*r), firstRetry), longestRetry)
+	pause := min(max(2*r.last, firstRetry), longestRetry)
 	if IsRefusal(err) {
-		pause = retryAfterRefusal
+		pause = cmp.Or(r.afterRefusal, retryAfterRefusal)
 	} else if time.Since(start) > longestRetry {
 		pause = firstRetry
 	}
-	*r = retryPause(pause)
+	r.last = pause
 	return pause + rand.N(pause)
 }
 
@@ -181,7 +190,11 @@ func (w *watch) open(ctx context.Context, connection *connection) (grpc.ClientSt
 		return nil, err
 	}
 	ctx = metadata.AppendToOutgoingContext(ctx, "x-pods-api-resume", strconv.FormatUint(w.revision, 10))
-	return connection.openStream(ctx, "/v1alpha1.Pods/WatchPods", nil)
+	var request []byte
+	if w.withDeleted {
+		request = []byte(integerField(1000, 1))
+	}
+	return connection.openStream(ctx, "/v1alpha1.Pods/WatchPods", request)
 }
 
 func (c *connection) openStream(ctx context.Context, method string, request []byte) (grpc.ClientStream, error) {
@@ -210,6 +223,9 @@ func (w *watch) sync(stream grpc.ClientStream, emit func(Event)) error {
 			w.revision, w.hasAPIPods = m.revision, listsAPIPods
 			emit(Event{Type: SyncDone})
 			return nil
+		case m.pod != nil && m.kind == eventDeleted && w.kubelet == nil:
+			at := time.Now().Add(-time.Duration(m.deletedMsAgo) * time.Millisecond)
+			emit(Event{Type: SyncPod, Pod: m.pod, deletion: &deletion{at: at}})
 		case m.pod != nil:
 			listsAPIPods = listsAPIPods || !isStatic(m.pod)
 			if event, ok := w.eventOf(m); ok && event.Type == Updated {
@@ -271,7 +287,7 @@ func (w *watch) receive(stream grpc.ClientStream) (m message, err error) {
 	if err := stream.RecvMsg(&received); err != nil {
 		return m, err
 	}
-	err = fields{1: &m.kind, 2: &encoded, 1000: &m.revision}.decode(received)
+	err = fields{1: &m.kind, 2: &encoded, 1000: &m.revision, 1001: &m.deletedMsAgo}.decode(received)
 	if err != nil || m.kind < eventAdded || m.kind > eventDeleted {
 		return m, err
 	}

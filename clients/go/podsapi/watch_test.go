@@ -254,3 +254,31 @@ func TestMemoryIsFlatOverAHundredThousandPodsWithAStalledHandler(t *testing.T) {
 	t.Logf("heap: %d bytes, then %d", early, late)
 	equal(t, late < early+early/10, true)
 }
+
+func TestOnlyACacheAsksForDeletedPods(t *testing.T) {
+	s := serve(t)
+	request := func() (fakeCall, string) {
+		call, request := s.accept(t, "0"), []byte{}
+		call.RecvMsg(&request)
+		return call, string(request)
+	}
+	c := StartCache(t.Context(), Options{Socket: s.socket})
+	call, sent := request()
+	equal(t, sent, integerField(1000, 1))
+	for uid, age := range map[string]uint64{"old": 121_000, "job": 1} {
+		call.SendMsg([]byte(integerField(1, eventDeleted) + textField(2, string(must(pod(uid).Marshal()))) + integerField(1001, age)))
+	}
+	call.sync(1)
+	equal(t, c.WaitForSync(t.Context()), nil)
+	equal(t, show(c.ByUID("old"))+", "+show(c.ByContainerID("c-job")), "none, job main deleted")
+
+	StartCache(t.Context(), Options{Socket: s.socket, KeepDeleted: -1})
+	_, sent = request()
+	equal(t, sent, "")
+	go func() {
+		for range Watch(t.Context(), Options{Socket: s.socket}, Selector{}) {
+		}
+	}()
+	_, sent = request()
+	equal(t, sent, "")
+}

@@ -1,0 +1,105 @@
+package podsapi
+
+// A name is no identity, so the cache keeps the namespace of each pod by the pod's UID. The server tells it. In a fake cache,
+// and if the server does not, a pod gets the first namespace of its name that the cache sees with it.
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+var errNamespaceOfPod = fmt.Errorf("%w: the server cannot tell which namespace of this name the pod belongs to", ErrNotKnown)
+
+// A podNamespace stays as long as the server or the cache has its pod. Either can have it first, and last.
+type podNamespace struct {
+	// It is nil if the server has said that it is not known.
+	object     *Object
+	isAtServer bool
+}
+
+func (s *objectStore) namespaceOf(pod types.UID) (*Object, error) {
+	own, isTold := s.ofPods[pod]
+	switch kind := &s.kinds[kindNamespace]; {
+	case !isTold || kind.state == stateForbidden:
+		return nil, kind.notKnown
+	case own.object == nil:
+		return nil, errNamespaceOfPod
+	default:
+		return own.object, nil
+	}
+}
+
+// expectsNamespaceOf reports whether the cache lacks the namespace of a pod, and is about to get it.
+func (s *objectStore) expectsNamespaceOf(pod *corev1.Pod) bool {
+	_, isTold := s.ofPods[pod.UID]
+	state := s.kinds[kindNamespace].state
+	// The access rule can hide the name.
+	return pod.Namespace != "" && (state == stateAwaited || (state == stateCurrent && !isTold))
+}
+
+// tell notes what the server has said about these pods. namespace can be nil.
+func (s *objectStore) tell(pods []types.UID, namespace *Object) {
+	if namespace != nil {
+		if named := s.namespaces[namespace.Name]; named != nil && named.UID == namespace.UID {
+			namespace = named
+		}
+	}
+	for _, pod := range pods {
+		s.ofPods[pod] = podNamespace{object: namespace, isAtServer: true}
+	}
+}
+
+// updateForPods gives the pods of a namespace its new state.
+func (s *objectStore) updateForPods(namespace *Object) {
+	for pod, own := range s.ofPods {
+		if own.object != nil && own.object.UID == namespace.UID && own.object.Name == namespace.Name {
+			s.ofPods[pod] = podNamespace{object: namespace, isAtServer: own.isAtServer}
+		}
+	}
+}
+
+// assignByName gives a pod that is not deleted the namespace of its name, unless it has one, or the server tells it.
+func (s *objectStore) assignByName(pod *corev1.Pod) {
+	named := s.namespaces[pod.Namespace]
+	if s.areToldByServer || named == nil || s.removed[pod.Namespace] {
+		return
+	}
+	if _, has := s.ofPods[pod.UID]; !has || isStatic(pod) {
+		s.ofPods[pod.UID] = podNamespace{object: named}
+	}
+}
+
+func (s *objectStore) podIsEvicted(pod types.UID) {
+	if !s.ofPods[pod].isAtServer {
+		delete(s.ofPods, pod)
+	}
+}
+
+// serverHasForgotten keeps the namespace of a pod only as long as the cache has the pod.
+func (s *store) serverHasForgotten(pod types.UID) {
+	if own, has := s.objects.ofPods[pod]; has && s.uids[pod] != nil {
+		s.objects.ofPods[pod] = podNamespace{object: own.object}
+	} else {
+		delete(s.objects.ofPods, pod)
+	}
+}
+
+func (s *store) putObject(kind int, object *Object) {
+	s.objects.put(kind, object)
+	if kind == kindNamespace {
+		s.assignAllByName()
+	}
+}
+
+func (s *store) assignAllByName() {
+	if s.objects.areToldByServer {
+		return
+	}
+	for _, e := range s.uids {
+		if !e.deleted() {
+			s.objects.assignByName(e.pod)
+		}
+	}
+}
