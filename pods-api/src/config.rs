@@ -81,6 +81,8 @@ pub(crate) struct Config {
     pub require: Option<BTreeSet<SourceId>>,
     /// How long a deleted pod can still be looked up.
     pub tombstone_ttl: Duration,
+    /// How long a released pod IP and a removed cgroup can still be looked up. Another pod can get either.
+    pub released_ttl: Duration,
     /// The cgroup below which the pods of this node are.
     pub cgroup_root: CgroupRoot,
     /// The address of the admin listener. `None` for no listener.

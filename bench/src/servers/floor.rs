@@ -195,7 +195,8 @@ fn unary_message(message_bytes: usize, pods: Vec<Bytes>, responses: &mut Vec<Byt
 
 /// Appends a WatchPodsEvent with its padding. Shares the bytes of the pod.
 fn event(kind: EventType, pod: Bytes, heads: &mut BytesMut, parts: &mut Vec<Bytes>) {
-    let message_bytes = WatchPodsEvent { r#type: kind.into(), pod: pod.clone(), revision: 0 }.encoded_len();
+    let message_bytes =
+        WatchPodsEvent { r#type: kind.into(), pod: pod.clone(), ..WatchPodsEvent::default() }.encoded_len();
     let framed_bytes = PREFIX_BYTES + message_bytes;
     let padding = floor::stream_padding(framed_bytes);
     heads.put_slice(&floor::lengths(framed_bytes, padding));

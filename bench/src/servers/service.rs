@@ -50,5 +50,5 @@ impl pods_server::Pods for PodsService {
 }
 
 fn event(kind: EventType, pod: Bytes) -> Result<WatchPodsEvent, Status> {
-    Ok(WatchPodsEvent { r#type: kind.into(), pod, revision: 0 })
+    Ok(WatchPodsEvent { r#type: kind.into(), pod, ..WatchPodsEvent::default() })
 }

@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_core::Stream;
 use tokio::sync::watch;
 
 use crate::changes::ChangeQueue;
+use crate::entry::now;
 use crate::writer::{CacheWriter, SharedState};
 use crate::{Change, Error, Index, LogPath, Match, Options, Pod, Status, Watch, metadata};
 
@@ -20,8 +21,8 @@ use crate::{Change, Error, Index, LogPath, Match, Options, Pod, Status, Watch, m
 /// the changes that it has missed, or replaces all pods in one step. It logs a warning with `tracing` when it
 /// becomes stale.
 ///
-/// The methods that find one object allocate nothing. They also find deleted pods, by default for a minute:
-/// see [`Options::keep_deleted`].
+/// The methods that find one object allocate nothing. They also find deleted pods, by default for two
+/// minutes: see [`Options::keep_deleted`].
 #[derive(Debug, Clone)]
 pub struct Cache {
     pub(crate) state: Arc<SharedState>,
@@ -35,6 +36,10 @@ pub struct Cache {
 ///
 /// A slow reader delays nobody else, and holds at most one change for each pod. So it skips states that are
 /// over, and pods that have come and gone in the meantime. A [`Watch`] has every event.
+///
+/// With [`Options::with_namespaces`], a reader gets a new pod after its namespace. The pod waits for at most
+/// a second, and not while the namespaces are stale. It delays no other pod. If it is deleted meanwhile, the
+/// reader gets both changes.
 #[derive(Debug)]
 #[must_use]
 pub struct Changes {
@@ -52,12 +57,14 @@ impl Cache {
     #[must_use]
     pub fn start(options: Options) -> Self {
         let (cache, writer) = Self::without_task(&options);
-        let events = Watch::new(options.clone().with_fields_of_cache()).with_hidden_fields();
+        let events =
+            Watch::new(options.clone().with_fields_of_cache()).with_hidden_fields().with_deleted_pods();
         tokio::spawn(async move {
             tokio::select! {
                 () = writer.problem.closed() => {}
                 () = writer.follow(events) => {}
                 () = metadata::follow(&writer.state, &options), if options.has_namespaces || options.has_node => {}
+                () = writer.state.end_waits(), if options.has_namespaces => {}
             }
         });
         Self { _sender: None, ..cache }
@@ -91,6 +98,11 @@ impl Cache {
         stale(&self.problem)
     }
 
+    /// Returns the reason if the task of the cache has ended.
+    pub(crate) fn ended(&self) -> Option<Error> {
+        self.problem.has_changed().err().and_then(|_| self.stale())
+    }
+
     /// Checks that the agent's access rule shows the fields that an index needs. Call it after
     /// [`wait_for_sync`](Self::wait_for_sync).
     ///
@@ -109,12 +121,12 @@ impl Cache {
 
     /// Finds a pod by its UID.
     pub fn by_uid(&self, uid: &str) -> Option<Match> {
-        self.state.read().store.by_uid(uid, Instant::now())
+        self.state.read().store.by_uid(uid, now())
     }
 
     /// Finds a pod by its name. Prefers a pod that is not deleted, and then one that does not terminate.
     pub fn by_name(&self, namespace: &str, name: &str) -> Option<Match> {
-        self.state.read().store.by_name(namespace, name, Instant::now())
+        self.state.read().store.by_name(namespace, name, now())
     }
 
     /// Finds a pod and its container by the whole ID, with or without a scheme such as `containerd://`.
@@ -122,7 +134,7 @@ impl Cache {
     /// Also finds the last 32 former containers that the cache has seen in each pod. A
     /// [`ContainerCache`](crate::ContainerCache) also finds sandboxes.
     pub fn by_container_id(&self, id: &str) -> Option<Match> {
-        self.state.read().store.by_container_id(id, Instant::now())
+        self.state.read().store.by_container_id(id, now())
     }
 
     /// Finds the pod that has an address, and prefers one that does not terminate. If no pod has it, finds
@@ -131,7 +143,7 @@ impl Cache {
     /// Finds nothing if the address does not identify one pod. That is always so for pods on the host's
     /// network.
     pub fn by_ip(&self, ip: IpAddr) -> Option<Match> {
-        self.state.read().store.by_ip(ip, Instant::now())
+        self.state.read().store.by_ip(ip, now())
     }
 
     /// Finds the pod and the container that have written a log. The path is that of a file below
@@ -140,20 +152,24 @@ impl Cache {
     ///
     /// The match has the ID of the run that has written the file, if the cache has seen that run in the pod's
     /// status. Only the name of a container of which the cache has no ID at all is allocated.
+    ///
+    /// There is one exception: the kubelet can begin to count a container's logs from zero again, as in a new
+    /// sandbox. The path of a file can then give the ID of another run, and only that of a link gives the
+    /// right one.
     pub fn by_log_path(&self, path: &str) -> Option<Match> {
         let log = LogPath::parse(path)?;
-        self.state.read().store.by_log_path(log, Instant::now())
+        self.state.read().store.by_log_path(log, now())
     }
 
     /// Returns a stream with [`Change::Added`] for each pod, and then with the changes.
     pub fn changes(&self) -> Changes {
         let mut state = self.state.write();
         let mut queue = ChangeQueue::default();
-        for pod in state.store.pods() {
+        for pod in state.store.pods().filter(|pod| !state.waiting.contains(pod)) {
             queue.push(Change::Added(pod));
         }
         if state.has_synced {
-            queue.end_initial_pods();
+            state.waiting.end_initial_pods(&mut queue);
         }
         queue.set_problem(self.stale().as_ref());
         let number = state.next_number;
@@ -179,7 +195,8 @@ impl Changes {
     ///
     /// The initial pods are those that the cache had when the stream was created, or else those of its first
     /// sync. After them, an agent can remove what it has stored about any other pod, and continue with
-    /// [`recv`](Self::recv).
+    /// [`recv`](Self::recv). While an initial pod waits for its namespace, this also returns the changes of
+    /// other pods.
     ///
     /// # Errors
     ///

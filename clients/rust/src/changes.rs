@@ -41,6 +41,8 @@ pub(crate) struct ChangeQueue {
     next_number: u64,
     /// The number of the last initial pod. `None` before the first sync.
     last_initial: Option<u64>,
+    /// The number of the last initial pod that waits for its namespace, while their end waits for it.
+    pub(crate) last_waiting_initial: Option<u64>,
     /// Follows the changes.
     refusal: Option<Error>,
     reader: Option<Waker>,
@@ -51,26 +53,39 @@ struct Waiting {
     /// The state that the reader has.
     known: Option<Arc<Pod>>,
     last: Change,
+    /// Whether the reader gets the pod even if it is deleted before the reader has it.
+    is_owed: bool,
 }
 
 impl ChangeQueue {
     pub(crate) fn push(&mut self, change: Change) {
+        self.merge(change, false);
+    }
+
+    /// Adds the addition and the deletion of a pod. The reader gets both, however slow it is.
+    pub(crate) fn push_added_and_deleted(&mut self, pod: &Arc<Pod>) {
+        self.merge(Change::Added(pod.clone()), true);
+        self.merge(Change::Deleted(pod.clone()), true);
+    }
+
+    fn merge(&mut self, change: Change, is_owed: bool) {
         let uid = change.pod().uid();
         self.next_number += 1;
         let number = self.numbers.remove(uid).unwrap_or(self.next_number);
-        let known = match (self.waiting.remove(&number), &change) {
-            (Some(earlier), _) => earlier.known,
-            (None, Change::Added(_)) => None,
-            (None, Change::Modified { old, .. } | Change::Deleted(old)) => Some(old.clone()),
+        let (known, is_owed) = match (self.waiting.remove(&number), &change) {
+            (Some(earlier), _) => (earlier.known, is_owed || earlier.is_owed),
+            (None, Change::Added(_)) => (None, is_owed),
+            (None, Change::Modified { old, .. } | Change::Deleted(old)) => (Some(old.clone()), is_owed),
         };
-        if known.is_some() || !matches!(change, Change::Deleted(_)) {
+        if known.is_some() || is_owed || !matches!(change, Change::Deleted(_)) {
             self.numbers.insert(uid.to_owned(), number);
-            self.waiting.insert(number, Waiting { known, last: change });
+            self.waiting.insert(number, Waiting { known, last: change, is_owed });
             self.wake();
         }
     }
 
     pub(crate) fn end_initial_pods(&mut self) {
+        self.last_waiting_initial = None;
         self.last_initial = Some(self.next_number);
         self.wake();
     }
@@ -87,10 +102,15 @@ impl ChangeQueue {
     }
 
     pub(crate) fn poll(&mut self, context: &Context<'_>) -> Poll<Result<Change, Error>> {
-        let Some((_, Waiting { known, last })) = self.waiting.pop_first() else {
+        let Some((number, Waiting { known, last, .. })) = self.waiting.pop_first() else {
             self.reader = Some(context.waker().clone());
             return self.refusal.take().map_or(Poll::Pending, |refusal| Poll::Ready(Err(refusal)));
         };
+        if let (None, Change::Deleted(pod)) = (&known, &last) {
+            let pod = pod.clone();
+            self.waiting.insert(number, Waiting { known: Some(pod.clone()), last, is_owed: false });
+            return Poll::Ready(Ok(Change::Added(pod)));
+        }
         self.numbers.remove(last.pod().uid());
         Poll::Ready(Ok(match (known, last) {
             (_, deleted @ Change::Deleted(_)) => deleted,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::k8s::io::api::core::v1::ContainerStatus;
 use crate::{Match, Pod};
 
-/// How long a released address and a removed container are still found, and by default a deleted pod.
+/// How long a released address and a removed container are still found.
 pub(crate) const RETENTION: Duration = Duration::from_secs(60);
 /// Tools print at least this many digits of a container's ID.
 pub(crate) const SHORT_ID: usize = 12;
@@ -30,7 +30,7 @@ pub(crate) struct Container {
     pub(crate) run: Option<u32>,
 }
 
-/// Of pods with the same key, the highest is found.
+/// How far a pod is from its deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
     Deleted,
@@ -114,9 +114,19 @@ impl Entry {
         }
     }
 
+    /// Of pods with the same key, the highest is found. Of deleted ones, that is the one that has left last.
+    pub(crate) fn preference(&self) -> (Rank, Option<Instant>) {
+        (self.rank(), self.deleted_at.get().copied())
+    }
+
     pub(crate) fn to_match(&self) -> Match {
         Match { is_deleted: self.is_deleted(), ..Match::new(self.pod.clone()) }
     }
+}
+
+/// The time of tokio's clock, which a test can pause.
+pub(crate) fn now() -> Instant {
+    tokio::time::Instant::now().into_std()
 }
 
 pub(crate) fn without_scheme(id: &str) -> &str {

@@ -87,6 +87,23 @@ impl Error {
             | Self::UnknownCgroup => false,
         }
     }
+
+    /// Whether the access rules or the mode of the socket deny the agent.
+    pub(crate) fn is_denial(&self) -> bool {
+        match self {
+            Self::Connect { cause, .. } => cause.kind() == io::ErrorKind::PermissionDenied,
+            Self::Call(status) => status.code() == Code::PermissionDenied,
+            _ => false,
+        }
+    }
+
+    /// Whether a cache warns of this problem after the `last` one. An orderly end of the server is none,
+    /// unless the next attempt fails.
+    pub(crate) fn is_news_after(&self, last: Option<&Self>) -> bool {
+        let is_orderly =
+            matches!(self, Self::Call(status) if status.message() == "the server is shutting down");
+        !is_orderly && last.is_none_or(|last| last.to_string() != self.to_string())
+    }
 }
 
 fn describe(status: &Status) -> String {
@@ -101,8 +118,31 @@ fn describe(status: &Status) -> String {
 fn advice(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::PermissionDenied => {
-            "run as root, or set access.socketMode of the chart, or --socket-mode of the server"
+            "run as root, or admit the agent: in the chart of pods-api with \
+             --set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and otherwise with --socket-mode and \
+             --allow of the server"
         }
         _ => "check that pods-api runs, and that this directory is mounted",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closed_socket_is_a_denial_that_shows_the_value_of_the_chart() {
+        let error =
+            Error::Connect { socket: "s".into(), cause: Arc::new(io::ErrorKind::PermissionDenied.into()) };
+        assert!(error.is_denial() && error.is_refusal());
+        assert!(error.to_string().contains("--set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT"));
+    }
+
+    #[test]
+    fn each_new_problem_is_news_except_an_orderly_end() {
+        let [lost, stopped] =
+            ["lost", "the server is shutting down"].map(|text| Error::Call(Status::unavailable(text)));
+        assert!(lost.is_news_after(None) && lost.is_news_after(Some(&stopped)));
+        assert!(!lost.is_news_after(Some(&lost)) && !stopped.is_news_after(None));
     }
 }

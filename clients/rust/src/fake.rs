@@ -18,6 +18,7 @@ use pods_api_proto::podsapi::v1::ObjectKind;
 
 use crate::containers::StoreWriter;
 use crate::k8s::io::api::core::v1::{ContainerStatus, PodIp};
+use crate::metadata::KindState;
 use crate::rule::HiddenFields;
 use crate::writer::CacheWriter;
 use crate::{Cache, Container, ContainerCache, Error, ObjectMetadata, Options, Pod};
@@ -37,7 +38,7 @@ impl Writer {
         self.0.put(pod.into());
     }
 
-    /// Deletes a pod. As in every cache, the methods that find one pod still find it for a minute.
+    /// Deletes a pod. As in every cache, the methods that find one pod still find it for two minutes.
     pub fn delete(&self, uid: &str) {
         self.0.delete(uid);
     }
@@ -48,31 +49,35 @@ impl Writer {
     }
 
     /// Adds a namespace, or replaces the one that has the same name. Start with [`ObjectMetadata::default`].
+    ///
+    /// If the replaced one has another UID, its pods keep it in [`Cache::namespace_of`], except for running
+    /// static pods.
     pub fn put_namespace(&self, namespace: ObjectMetadata) {
-        self.0.state.write().store.metadata.put(ObjectKind::Namespace, namespace);
+        self.0.state.update_metadata(|metadata, pods| metadata.put(ObjectKind::Namespace, namespace, pods));
     }
 
     /// Deletes a namespace. As in every cache, it stays as long as the cache has one of its pods.
     pub fn delete_namespace(&self, name: &str) {
-        self.0.state.write().store.metadata.remove(ObjectKind::Namespace, name);
+        self.0.state.update_metadata(|metadata, _| metadata.remove(ObjectKind::Namespace, name));
     }
 
     /// Sets the Node.
     pub fn put_node(&self, node: ObjectMetadata) {
-        self.0.state.write().store.metadata.put(ObjectKind::Node, node);
+        self.0.state.update_metadata(|metadata, pods| metadata.put(ObjectKind::Node, node, pods));
     }
 
     /// Sets the cluster's UID.
     pub fn set_cluster_uid(&self, uid: &str) {
-        self.0.state.write().store.metadata.set_cluster_uid(uid);
+        self.0.state.update_metadata(|metadata, _| metadata.set_cluster_uid(uid));
     }
 
-    /// Makes the namespaces and the Node stale for this reason, or current again with `None`.
+    /// Makes the namespaces and the Node stale for this reason, or current again with `None`. A reason with
+    /// the code `PermissionDenied` is a denial by the access rule, after which they are not known.
     pub fn set_metadata_stale(&self, reason: Option<Error>) {
-        let metadata = &mut self.0.state.write().store.metadata;
-        metadata.set_problem(ObjectKind::Namespace, reason.clone());
-        metadata.set_problem(ObjectKind::Node, reason);
-        metadata.first_answer.send_replace(None);
+        self.0.state.update_metadata(|metadata, _| {
+            metadata.set_states(&reason.map_or(KindState::Current, KindState::after));
+            metadata.first_answer.send_replace(None);
+        });
     }
 }
 
@@ -128,10 +133,12 @@ impl PodBuilder {
 }
 
 /// Creates a cache that has synced these pods, and the writer that changes it. Each pod needs a UID of its
-/// own. Its namespaces, its Node and the cluster's UID are not known until the writer puts them.
+/// own. Its namespaces, its Node and the cluster's UID are not known until the writer puts them. No pod
+/// waits for its namespace.
 pub fn cache(pods: impl IntoIterator<Item = Pod>) -> (Cache, Writer) {
     let (cache, writer) = Cache::without_task(&Options::default().with_namespaces().with_node());
-    writer.sync(pods.into_iter().map(Arc::new).collect(), &HiddenFields::default());
+    writer.state.write().lets_pods_wait = false;
+    writer.sync(pods.into_iter().map(Arc::new).collect(), Vec::new(), &HiddenFields::default());
     let writer = Writer(writer);
     writer.set_metadata_stale(None);
     (cache, writer)

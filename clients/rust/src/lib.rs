@@ -58,9 +58,12 @@ mod options;
 mod pacer;
 mod pod;
 mod rule;
+#[cfg(test)]
+mod scenarios;
 mod selector;
 mod store;
 mod stream_call;
+mod waiting;
 mod watch;
 mod writer;
 

@@ -54,6 +54,12 @@ mod tests {
     use crate::rule::HiddenFields;
 
     #[test]
+    fn cache_adds_the_fields_of_the_shared_list() {
+        let listed = include_str!("../../go/podsapi/testdata/cache_fields.txt").lines().skip(1);
+        assert_eq!(cache_fields(), listed.collect::<Vec<_>>());
+    }
+
+    #[test]
     fn cache_gets_its_fields_beside_up_to_45_paths_of_the_agent() {
         for count in 1..=45 {
             let mask = of_cache(&("spec.nodeName,".repeat(count) + &IDENTITY.join(",")));

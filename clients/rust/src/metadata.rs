@@ -1,16 +1,23 @@
 //! The reading side of a cache's namespaces, its Node and the cluster's UID.
 
+mod pod_namespaces;
 mod store;
 mod writer;
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
-use tokio::sync::watch;
+use futures_core::Stream;
 
-pub(crate) use self::store::MetadataStore;
+pub(crate) use self::pod_namespaces::CachedPods;
 use self::store::Objects;
+pub(crate) use self::store::{KindState, MetadataStore};
+#[cfg(test)]
+pub(crate) use self::writer::CallReader;
 pub(crate) use self::writer::follow;
-use crate::{Cache, Error, ObjectMetadata};
+use crate::{Cache, Error, ObjectMetadata, Pod, PodExt as _};
 
 /// A change of the namespaces, the Node or the cluster's UID. `None` means that it is no longer known.
 #[derive(Debug, Clone, PartialEq)]
@@ -24,20 +31,37 @@ pub enum MetadataChange {
     ClusterUid(Option<Arc<str>>),
 }
 
-/// The changes of the namespaces, the Node and the cluster's UID of a [`Cache`], which can be ahead of them.
-/// A slow reader skips states that are over.
+/// A stream of the changes of the namespaces, the Node and the cluster's UID of a [`Cache`], which can be
+/// ahead of it. It never ends. A slow reader skips states that are over.
+///
+/// After a refusal, the objects are no longer known, and [`Cache::metadata_stale`] has the reason.
 #[derive(Debug)]
 #[must_use]
 pub struct MetadataChanges {
     cache: Cache,
     /// What the reader has got.
     known: Objects,
-    changed: watch::Receiver<()>,
+    number: u64,
 }
 
 impl Cache {
-    /// Returns the namespace of one of the cache's pods. Needs
+    /// Returns the namespace that a pod of the cache belongs to. Needs
     /// [`Options::with_namespaces`](crate::Options::with_namespaces).
+    ///
+    /// A namespace can be deleted and created again, for another tenant. An old pod then gives the old
+    /// namespace or an error, but never the new one. A running static pod has the namespace that has its name
+    /// now.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotKnown`] has the reason.
+    pub fn namespace_of(&self, pod: &Pod) -> Result<Arc<ObjectMetadata>, Error> {
+        self.state.read().store.metadata.namespace_of(pod.uid())
+    }
+
+    /// Returns the newest namespace with this name, if the cache has a pod in it. Needs
+    /// [`Options::with_namespaces`](crate::Options::with_namespaces). For the namespace of a pod, use
+    /// [`namespace_of`](Self::namespace_of).
     ///
     /// A namespace stays as long as the cache has one of its pods, also a deleted one. The first pod of a
     /// namespace can arrive a moment before it.
@@ -49,7 +73,8 @@ impl Cache {
         self.state.read().store.metadata.namespace(name)
     }
 
-    /// Returns the Node on which the agent runs. Needs [`Options::with_node`](crate::Options::with_node).
+    /// Returns the Node on which the agent runs. Needs [`Options::with_node`](crate::Options::with_node). A
+    /// deleted Node stays as long as the cache has a pod.
     ///
     /// # Errors
     ///
@@ -71,31 +96,58 @@ impl Cache {
     /// Returns `None` while the namespaces and the Node follow the API server, as far as the options ask for
     /// them. Otherwise, returns why they can be outdated, or are not known.
     pub fn metadata_stale(&self) -> Option<Error> {
-        self.state.read().store.metadata.problem()
+        let metadata = &self.state.read().store.metadata;
+        self.ended().filter(|_| metadata.is_wanted()).or_else(|| metadata.problem())
     }
 
     /// Returns a stream with the cluster's UID, the Node and each namespace, and then with their changes.
     pub fn metadata_changes(&self) -> MetadataChanges {
-        let changed = self.state.read().store.metadata.changed.subscribe();
-        MetadataChanges { cache: self.clone(), known: Objects::default(), changed }
+        let mut state = self.state.write();
+        let number = state.next_number;
+        state.next_number += 1;
+        MetadataChanges { cache: self.clone(), known: Objects::default(), number }
     }
 }
 
 impl MetadataChanges {
     /// Waits for the next change. It is cancel safe.
     pub async fn recv(&mut self) -> MetadataChange {
-        loop {
-            if let Some(change) = self.try_recv() {
-                return change;
-            }
-            self.changed.changed().await.expect("the cache of this reader has the sender");
-        }
+        poll_fn(|context| self.poll(context)).await
     }
 
     /// Returns the next change, if one waits.
     pub fn try_recv(&mut self) -> Option<MetadataChange> {
-        let state = self.cache.state.read();
-        let (known, current) = (&mut self.known, &state.store.metadata.objects);
+        self.known.next_change(&self.cache.state.read().store.metadata.objects)
+    }
+
+    fn poll(&mut self, context: &Context<'_>) -> Poll<MetadataChange> {
+        let metadata = &mut self.cache.state.write().store.metadata;
+        if let Some(change) = self.known.next_change(&metadata.objects) {
+            return Poll::Ready(change);
+        }
+        metadata.readers.insert(self.number, context.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Stream for MetadataChanges {
+    type Item = MetadataChange;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.poll(context).map(Some)
+    }
+}
+
+impl Drop for MetadataChanges {
+    fn drop(&mut self) {
+        self.cache.state.write().store.metadata.readers.remove(&self.number);
+    }
+}
+
+impl Objects {
+    /// Takes over one difference from the `current` objects, and returns it.
+    fn next_change(&mut self, current: &Self) -> Option<MetadataChange> {
+        let known = self;
         if known.cluster_uid != current.cluster_uid {
             known.cluster_uid.clone_from(&current.cluster_uid);
             return Some(MetadataChange::ClusterUid(known.cluster_uid.clone()));

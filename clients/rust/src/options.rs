@@ -60,7 +60,7 @@ impl Options {
     }
 
     /// Makes a cache keep the namespaces of its pods, and the cluster's UID. See
-    /// [`Cache::namespace`](crate::Cache::namespace).
+    /// [`Cache::namespace_of`](crate::Cache::namespace_of).
     pub fn with_namespaces(self) -> Self {
         Self { has_namespaces: true, ..self }
     }
@@ -70,7 +70,8 @@ impl Options {
         Self { has_node: true, ..self }
     }
 
-    /// Sets how long a cache still finds a deleted pod. The default is one minute.
+    /// Sets how long a cache still finds a deleted pod. The default is two minutes. A new cache also gets
+    /// the pods that the server still has as deleted ones.
     pub fn keep_deleted(self, time: Duration) -> Self {
         Self { retention: Retention { time, ..self.retention }, ..self }
     }

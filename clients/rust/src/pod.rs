@@ -69,7 +69,8 @@ pub trait PodExt: sealed::Sealed {
     /// ephemeral containers. An ephemeral container has a type of its own, so the result is then a copy.
     fn container_spec(&self, name: &str) -> Option<Cow<'_, v1::Container>>;
 
-    /// Like [`container_spec`](Self::container_spec), for the status of the container.
+    /// Like [`container_spec`](Self::container_spec), for the status of the container. The status describes
+    /// the newest run, so its ID and its image need not be those of the run that has written a log.
     fn container_status(&self, name: &str) -> Option<&v1::ContainerStatus>;
 
     /// Converts the pod to the JSON of the Kubernetes API. Needs the feature `json`.

@@ -3,14 +3,14 @@
 mod logs;
 
 use std::borrow::Borrow;
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::entry::{Entry, RETENTION, without_scheme};
-use crate::metadata::MetadataStore;
+use crate::metadata::{CachedPods, MetadataStore};
 use crate::rule::HiddenFields;
 use crate::{Change, Error, Index, Match, Options, Pod, PodExt as _};
 
@@ -23,13 +23,17 @@ pub(crate) struct Retention {
 
 impl Default for Retention {
     fn default() -> Self {
-        Self { time: RETENTION, pods: 4096 }
+        // The kubelet keeps the logs of a deleted pod for up to a minute.
+        Self { time: Duration::from_mins(2), pods: 4096 }
     }
 }
 
+/// A pod that the server has sent as a deleted one, and when it left the node.
+pub(crate) type DeletedPod = (Arc<Pod>, Instant);
+
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    uids: BTreeMap<String, Arc<Entry>>,
+    uids: CachedPods,
     /// Without the namespace, so that a read need not build a key.
     names: Entries<String>,
     containers: Entries<Arc<str>>,
@@ -67,12 +71,39 @@ impl Store {
             Some(old) => Change::Modified { old: old.pod.clone(), new: pod.clone() },
             None => Change::Added(pod.clone()),
         };
+        self.metadata.note_pod(&pod);
+        self.insert(pod);
+        Some(change)
+    }
+
+    /// Adds the deleted pods of a sync. That is no change for the readers.
+    pub(crate) fn add_deleted(&mut self, pods: Vec<DeletedPod>, now: Instant) {
+        for (pod, deleted_at) in pods {
+            if self.uids.get(pod.uid()).is_none_or(|old| old.is_deleted()) {
+                let entry = self.insert(pod);
+                entry.deleted_at.get_or_init(|| deleted_at);
+                self.deleted.push_back(entry);
+            }
+        }
+        self.deleted.retain(|entry| is_current(&self.uids, entry));
+        self.deleted.make_contiguous().sort_by_key(|entry| entry.deleted_at.get().copied());
+        self.evict(self.retention.pods, now);
+    }
+
+    /// Adds a pod, or replaces the one that has the same UID.
+    fn insert(&mut self, pod: Arc<Pod>) -> Arc<Entry> {
+        let old = self.uids.get(pod.uid());
         let entry = Arc::new(Entry::new(pod, old.map(Arc::as_ref)));
         self.set_indexed(&entry, true);
-        if let Some(old) = self.uids.insert(entry.pod.uid().to_owned(), entry) {
+        if let Some(old) = self.uids.insert(entry.pod.uid().to_owned(), entry.clone()) {
             self.set_indexed(&old, false);
         }
-        Some(change)
+        entry
+    }
+
+    /// The metadata, and the pods on which its changes depend.
+    pub(crate) fn metadata_with_pods(&mut self) -> (&mut MetadataStore, &CachedPods) {
+        (&mut self.metadata, &self.uids)
     }
 
     pub(crate) fn remove(&mut self, uid: &str, now: Instant) -> Option<Change> {
@@ -90,7 +121,7 @@ impl Store {
         if has_changed {
             self.hidden = hidden.clone();
             // Deleted pods still lack what the former rule has hidden.
-            self.evict(0, Instant::now());
+            self.evict(0, crate::entry::now());
         }
         has_changed
     }
@@ -109,8 +140,9 @@ impl Store {
             let is_full = self.deleted.len() > max_deleted;
             let is_over = |entry: &mut Arc<Entry>| is_full || entry.is_expired(self.retention.time, now);
             let Some(entry) = self.deleted.pop_front_if(is_over) else { return };
-            if self.uids.get(entry.pod.uid()).is_some_and(|current| Arc::ptr_eq(current, &entry)) {
+            if is_current(&self.uids, &entry) {
                 self.uids.remove(entry.pod.uid());
+                self.metadata.of_pods.note_eviction(entry.pod.uid());
                 self.set_indexed(&entry, false);
             }
         }
@@ -146,13 +178,13 @@ impl Store {
         if self.hidden.has_deletion_timestamp && entries().filter(|entry| !entry.is_deleted()).count() > 1 {
             return None;
         }
-        Some(entries().max_by_key(|entry| entry.rank())?.to_match())
+        Some(entries().max_by_key(|entry| entry.preference())?.to_match())
     }
 
     pub(crate) fn by_container_id(&self, id: &str, now: Instant) -> Option<Match> {
         self.require(Index::ContainerId)?;
         let id = without_scheme(id);
-        let entry = self.find(&self.containers, id, now).max_by_key(|entry| entry.rank())?;
+        let entry = self.find(&self.containers, id, now).max_by_key(|entry| entry.preference())?;
         let container = entry.containers.iter().find(|container| *container.id == *id)?.clone();
         let container_name = Some(container.name).filter(|name| !name.is_empty());
         Some(Match { container_id: Some(container.id), container_name, ..entry.to_match() })
@@ -183,6 +215,11 @@ impl Store {
     {
         index.get(key).into_iter().flatten().filter(move |entry| !entry.is_expired(self.retention.time, now))
     }
+}
+
+/// Whether no other entry has taken the place of this one.
+fn is_current(pods: &CachedPods, entry: &Arc<Entry>) -> bool {
+    pods.get(entry.pod.uid()).is_some_and(|current| Arc::ptr_eq(current, entry))
 }
 
 fn set<K: Hash + Eq>(index: &mut Entries<K>, key: K, entry: &Arc<Entry>, is_present: bool) {

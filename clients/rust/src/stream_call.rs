@@ -3,7 +3,8 @@
 use std::convert::Infallible;
 
 use backon::BackoffBuilder as _;
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 
@@ -18,11 +19,12 @@ pub(crate) fn request<T>(message: T) -> Request<T> {
 }
 
 /// Makes one call after the other, with a backoff, and never returns. `failed` gets the reason why each has
-/// ended, which is `unimplemented` at a server that lacks the method.
+/// ended, which is `unimplemented` at a server that lacks the method. `retry` ends a pause.
 pub(crate) async fn repeat<C: Future<Output = Result<Infallible, Error>>>(
     call: impl Fn() -> C,
     unimplemented: Error,
     failed: impl Fn(Error),
+    retry: &Notify,
 ) {
     let mut retries = RETRIES.build();
     loop {
@@ -36,6 +38,6 @@ pub(crate) async fn repeat<C: Future<Output = Result<Infallible, Error>>>(
         }
         let pause = retries.next().filter(|_| !error.is_refusal()).unwrap_or(RETRY_AFTER_REFUSAL);
         failed(error);
-        tokio::time::sleep(pause).await;
+        let _ = timeout(pause, retry.notified()).await;
     }
 }

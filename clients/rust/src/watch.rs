@@ -17,6 +17,7 @@ use tonic::{Code, Status, Streaming};
 use crate::connector::{Connector, Purpose};
 use crate::kubelet::{KubeletCall, is_static};
 use crate::rule::HiddenFields;
+use crate::store::DeletedPod;
 use crate::{Error, Options, Pod, PodExt as _};
 
 /// Jitter adds up to as much again.
@@ -72,6 +73,8 @@ pub struct Watch {
     has_api_pods: bool,
     /// What the access rule hides in the current sync. `None` if the owner does not need to know.
     hidden: Option<HiddenFields>,
+    /// The deleted pods of the current sync. `None` if the owner does not want them.
+    deleted: Option<Vec<DeletedPod>>,
 }
 
 #[derive(Debug)]
@@ -100,6 +103,7 @@ impl Watch {
             last_of_kubelet: None,
             has_api_pods: false,
             hidden: None,
+            deleted: None,
         }
     }
 
@@ -110,6 +114,17 @@ impl Watch {
 
     pub(crate) fn hidden_fields(&self) -> HiddenFields {
         self.hidden.clone().unwrap_or_default()
+    }
+
+    /// Lets each sync ask for the pods that were deleted recently, if the options keep deleted pods.
+    pub(crate) fn with_deleted_pods(self) -> Self {
+        let retention = self.options.retention;
+        let keeps_deleted = retention.pods > 0 && !retention.time.is_zero();
+        Self { deleted: keeps_deleted.then(Vec::new), ..self }
+    }
+
+    pub(crate) fn take_deleted_pods(&mut self) -> Vec<DeletedPod> {
+        self.deleted.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Sets whether the watch asks for the missed changes after an error, instead of a sync. The default is
@@ -164,7 +179,10 @@ impl Watch {
 
     async fn open(&mut self) -> Result<Event, Error> {
         sleep_until(self.begin).await;
-        let mut request = self.options.request_with_selectors(WatchPodsRequest {})?;
+        // A sync that has not ended can have left some.
+        self.take_deleted_pods();
+        let with_deleted = self.deleted.is_some();
+        let mut request = self.options.request_with_selectors(WatchPodsRequest { with_deleted })?;
         if self.resumes {
             request.metadata_mut().insert("x-pods-api-resume", self.resume_after.into());
         }
@@ -223,6 +241,7 @@ impl Watch {
             self.has_api_pods = call.has_api_pods;
             return Ok(Some(Event::SyncDone));
         }
+        let age = Duration::from_millis(message.deleted_ms_ago);
         let pod = match decode(message) {
             Ok(Some(pod)) => pod,
             Ok(None) => return Ok(None),
@@ -231,6 +250,14 @@ impl Watch {
                 return Err(Error::Call(status));
             }
         };
+        if kind == EventType::Deleted
+            && call.is_syncing
+            && call.of_kubelet.is_none()
+            && let Some(deleted) = &mut self.deleted
+        {
+            deleted.extend(crate::entry::now().checked_sub(age).map(|deleted_at| (pod, deleted_at)));
+            return Ok(None);
+        }
         if kind == EventType::Added && !is_static(&pod) {
             self.has_api_pods = true;
             call.has_api_pods = true;

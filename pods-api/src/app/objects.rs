@@ -60,7 +60,7 @@ impl ObjectTasks {
 
         if let Some(node) = self.served_node.clone() {
             let hub = pipeline.hub.clone();
-            hub.metadata().set_source(self.objects.clone(), node);
+            hub.metadata().set_source(self.objects.clone(), node, self.facts.clone());
             self.follower.spawn(async move { hub.metadata().relay().await });
         }
 

@@ -124,6 +124,7 @@ fn store_config(config: &Config, node: &LocalNode, first_revision: Revision) -> 
         first_revision,
         required: node.required_sources(config).into_iter().collect(),
         tombstones_kept_for: config.tombstone_ttl,
+        released_for: config.released_ttl,
         static_uid_wait: if node.shows_static_uids(config) { STATIC_UID_WAIT } else { Duration::ZERO },
         has_prober: config.outage_probes,
         is_manifest_path_guessed: node.manifests.is_guessed,
@@ -144,7 +145,7 @@ fn start_kernel_thread(
     let runtime_hints = sources.container_runtime.as_ref().map(|source| source.hints.clone());
     let mut kernel = KernelConfig {
         root: config.cgroup_root.clone(),
-        keep: config.tombstone_ttl,
+        keep: config.released_ttl,
         feed: None,
         map: None,
         exits: None,

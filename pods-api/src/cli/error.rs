@@ -122,7 +122,7 @@ pub(super) enum ClientError {
     #[error("no resource {0:?} here; there are pods, containers and watches, as in pods-api get pods -A")]
     Resource(String),
     #[error(
-        "{message}\n{}pods-api get pods -A shows all pods of this node. A deleted pod is found for a minute, by its \
+        "{message}\n{}pods-api get pods -A shows all pods of this node. A deleted pod is found for two minutes, by its \
          namespace and name",
         if *.has_namespace { "" } else { "no other namespace has it either; " }
     )]
@@ -131,10 +131,10 @@ pub(super) enum ClientError {
     OtherNamespaces { message: String, pods: Vec<String> },
     #[error("several namespaces have a pod with this name; give one of {}", .0.join(", "))]
     SeveralPods(Vec<String>),
-    #[error("{0}\na deleted pod is found for a minute, unless the server restarts; {UID_ADVICE}")]
+    #[error("{0}\na deleted pod is found for two minutes, unless the server restarts; {UID_ADVICE}")]
     NoSuchUid(String),
     #[error(
-        "{0}\nthis server knows the containers of its node, and those of a deleted pod for a minute, unless it restarts. \
+        "{0}\nthis server knows the containers of its node, and those of a deleted pod for two minutes, unless it restarts. \
          The kernel's message about an OOM kill, and the path of a log in /var/log/pods, also lead to a pod"
     )]
     NoSuchContainer(String),

@@ -110,7 +110,7 @@ impl PodClient {
     }
 
     pub(super) async fn watch(&mut self) -> Result<Streaming<WatchPodsEvent>, ClientError> {
-        let request = self.request(WatchPodsRequest {});
+        let request = self.request(WatchPodsRequest::default());
         Ok(self.client.watch_pods(request).await?.into_inner())
     }
 

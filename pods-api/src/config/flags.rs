@@ -119,8 +119,9 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_STATE_DIR", value_name = "PATH", help_heading = SOURCES)]
     pub(super) state_dir: Option<String>,
     /// Seconds for which a deleted pod, and the pod IP of a finished one, can still be looked up
-    #[arg(long, env = "PODS_API_TOMBSTONE_SECONDS", default_value_t = 60, value_name = "SECONDS", help_heading = SOURCES)]
-    pub(super) tombstone_seconds: u32,
+    /// [default: 120 for the pod, and 60 for the pod IP]
+    #[arg(long, env = "PODS_API_TOMBSTONE_SECONDS", value_name = "SECONDS", help_heading = SOURCES)]
+    pub(super) tombstone_seconds: Option<u32>,
 
     /// Permissions of the sockets, octal. Clients need write permission [default: 0600, or 0660 with
     /// --socket-group]

@@ -24,7 +24,7 @@ fn defaults_are_those_documented() {
     assert_eq!(config.kubelet_socket.as_deref(), Some(Path::new(KUBELET_SOCKET)));
     assert_eq!((config.rates, config.limits), (RateConfig::default(), ResourceLimits::default()));
     assert_eq!((config.socket_mode, config.watch_buffer), (0o600, 1024));
-    assert_eq!(config.tombstone_ttl.as_secs(), 60);
+    assert_eq!((config.tombstone_ttl.as_secs(), config.released_ttl.as_secs()), (120, 60));
     let sources = [SourceId::ApiServer, SourceId::Upstream, SourceId::Manifest, SourceId::Cri];
     assert_eq!(config.sources, BTreeSet::from(sources));
     assert_eq!(config.upstream.as_deref(), Some(Path::new(KUBELET_SOCKET)));
@@ -214,4 +214,10 @@ fn rule_for_users_who_cannot_connect_gets_a_remark() {
 fn group_without_a_rule_gets_a_remark() {
     let remarks = config(&["--socket-group=54321"]).unwrap().remarks().concat();
     assert!(remarks.contains("no rule matches the members"), "{remarks}");
+}
+
+#[test]
+fn flag_sets_the_time_of_deleted_pods_and_that_of_their_addresses() {
+    let config = config(&["--tombstone-seconds=600"]).unwrap();
+    assert_eq!((config.tombstone_ttl.as_secs(), config.released_ttl.as_secs()), (600, 600));
 }

@@ -34,6 +34,8 @@ pub struct StoreConfig {
     pub required: Vec<SourceId>,
     /// How long Lookup finds a pod that has left.
     pub tombstones_kept_for: Duration,
+    /// How long Lookup finds a pod by an address that it has released.
+    pub released_for: Duration,
     /// How long a new manifest without a UID waits until another source has the kubelet's UID. Zero without
     /// such a source.
     pub static_uid_wait: Duration,
@@ -55,6 +57,7 @@ impl Default for StoreConfig {
         Self {
             required: vec![SourceId::Manifest],
             tombstones_kept_for: Duration::from_secs(60),
+            released_for: Duration::from_secs(60),
             static_uid_wait: Duration::ZERO,
             queue: 256,
             first_revision: Revision::default(),
@@ -79,7 +82,7 @@ pub struct PodStore {
     pub(crate) probe_runs: Sender<ProbeRun>,
     /// The `apiserver` thread sends each reading of the Node's condition. It waits if this is full.
     pub(crate) node_readings: Sender<NodeReadiness>,
-    tombstones_kept_for: Duration,
+    released_for: Duration,
 }
 
 /// What the store's thread receives. In one queue, the outcome of a probe would wait behind a burst of pods.
@@ -134,7 +137,7 @@ impl PodStore {
             outage: writer.outage_reports(),
             probe_runs,
             node_readings,
-            tombstones_kept_for: config.tombstones_kept_for,
+            released_for: config.released_for,
         };
         (store, writer, queues)
     }
@@ -159,9 +162,9 @@ impl PodStore {
         &self.readiness
     }
 
-    /// How long Lookup finds a pod that has left.
-    pub fn tombstones_kept_for(&self) -> Duration {
-        self.tombstones_kept_for
+    /// How long Lookup finds a pod by an address that it has released.
+    pub fn released_for(&self) -> Duration {
+        self.released_for
     }
 
     /// The store's counters.

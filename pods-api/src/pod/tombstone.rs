@@ -1,10 +1,11 @@
-//! Pods that have left, which Lookup still finds for a while.
+//! Pods that have left, which Lookup and new caches still find for a while.
 //!
 //! A log shipper looks up a pod's metadata after the pod is gone. Tombstones expire after the time in the
-//! store's configuration. Beyond [`MAX_TOMBSTONES`], the oldest are dropped earlier. Only the store's thread
-//! changes them.
+//! store's configuration. Beyond [`MAX_TOMBSTONES`] or 32 MiB, the oldest are dropped earlier. Only
+//! the store's thread changes them, and they are never saved.
 
 use std::net::IpAddr;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,9 @@ use super::record::Record;
 /// The maximum number of tombstones.
 pub const MAX_TOMBSTONES: usize = 4096;
 const _: () = assert!(MAX_TOMBSTONES >= 2 * crate::util::supported_node::PODS);
+
+/// The most bytes that the records of all tombstones may hold.
+const MAX_BYTES: usize = 32 << 20;
 
 /// A pod that has left.
 #[derive(Debug, Clone)]
@@ -60,6 +64,12 @@ impl Tombstones {
         self.by_uid.values()
     }
 
+    /// The tombstones of the pods that were deleted after a revision, the oldest first.
+    pub(crate) fn after(&self, revision: Revision) -> impl Iterator<Item = &Tombstone> {
+        let later = self.by_revision.range((Bound::Excluded(revision), Bound::Unbounded));
+        later.filter_map(|(_, uid)| self.by_uid.get(uid))
+    }
+
     /// The tombstones of pods with this name.
     pub fn by_name<'a>(
         &'a self,
@@ -74,15 +84,21 @@ impl Tombstones {
         self.index.by_ip(ip).filter_map(|uid| self.by_uid.get(uid))
     }
 
-    /// Adds a pod that has just left. Returns the pod that has made room for it, if one had to.
-    pub(super) fn insert(&mut self, tombstone: Tombstone) -> Option<PodUid> {
+    /// Adds a pod that has just left. Returns the pods that have made room for it.
+    pub(super) fn insert(&mut self, tombstone: Tombstone) -> Vec<PodUid> {
         let uid = tombstone.record.uid().clone();
         self.remove(&uid);
         self.held_bytes += tombstone.record.held_bytes();
         self.index.replace(None, &tombstone.record);
         self.by_revision.insert(tombstone.deleted, uid.clone());
         self.by_uid.insert(uid, tombstone);
-        if self.len() > MAX_TOMBSTONES { self.remove_oldest() } else { None }
+
+        let mut evicted = Vec::new();
+        while self.len() > MAX_TOMBSTONES || self.held_bytes > MAX_BYTES {
+            let Some(oldest) = self.remove_oldest() else { break };
+            evicted.push(oldest);
+        }
+        evicted
     }
 
     /// Removes the tombstone of a pod that has come back.
@@ -148,6 +164,20 @@ mod tests {
         tombstones.insert(tombstone("a", 5, start + Duration::from_secs(50)));
         tombstones.expire(start + Duration::from_secs(100), keep);
         assert_eq!(tombstones.get("a").map(|tombstone| tombstone.deleted), Some(Revision(5)));
+    }
+
+    #[test]
+    fn large_pod_evicts_as_many_old_ones_as_it_needs() {
+        let mut tombstones = Tombstones::default();
+        let mut insert = |uid, deleted, mebibytes: usize| {
+            let record = record_of(&PodSketch::new(uid).padding(mebibytes << 20).source_pod(), 1);
+            tombstones.insert(Tombstone { record, deleted: Revision(deleted), left: Instant::now() })
+        };
+        for (uid, deleted) in [("c", 1), ("b", 2), ("a", 3)] {
+            assert_eq!(insert(uid, deleted, 10), []);
+        }
+        assert_eq!(insert("d", 4, 15), ["c".into(), "b".into()]);
+        assert!(tombstones.held_bytes() <= MAX_BYTES);
     }
 
     #[test]

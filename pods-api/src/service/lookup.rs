@@ -64,7 +64,7 @@ pub(super) struct Search<'a> {
     /// Whether a lookup by UID, name or address returns deleted pods. By address, it then also returns
     /// finished pods.
     pub(super) finds_ended: bool,
-    /// How long a finished pod is found by the address that it has released.
+    /// How long a finished or deleted pod is found by the address that it has released.
     pub(super) released_for: Duration,
 }
 
@@ -195,7 +195,8 @@ impl Search<'_> {
         if !self.finds_ended {
             return None;
         }
-        let tombstones = self.pods.tombstones().by_ip(ip).map(|tombstone| &tombstone.record);
+        let tombstones = self.pods.tombstones().by_ip(ip);
+        let tombstones = tombstones.filter(|it| it.left.elapsed() < self.released_for).map(|it| &it.record);
         let deleted = tombstones.filter(|record| self.may_see(record) && !record.view().host_network);
         // Each pod, and whether it is deleted.
         let ended = finished.into_iter().map(|pod| (pod, false)).chain(deleted.map(|pod| (pod, true)));

@@ -87,7 +87,7 @@ impl PodReader<'_> {
             grant: self.grant,
             fields,
             finds_ended,
-            released_for: store.tombstones_kept_for(),
+            released_for: store.released_for(),
         };
         find(&search)
     }

@@ -10,7 +10,7 @@ use std::task::Waker;
 use super::admission::Service;
 use super::caller::Caller;
 use super::refusal::Refusal;
-use crate::access::Grant;
+use crate::access::{Grant, Operation};
 use crate::objects::ObjectKind;
 use crate::pod::{ArcCellGuard, ListAnswer, Record, Revision, Selector, Snapshot};
 use crate::watch::{
@@ -56,6 +56,8 @@ pub struct WatchRequest {
     /// Continues after this revision, or starts with all pods if it is 0. In both cases events have
     /// revisions. `None` starts with all pods, and events have no revisions.
     pub resume: Option<Revision>,
+    /// Whether an initial sync ends with the deleted pods. Only [`Contract::V1alpha1`] can express them.
+    pub with_deleted: bool,
 }
 
 impl<'a> PodReader<'a> {
@@ -93,7 +95,9 @@ impl<'a> PodReader<'a> {
         let view = View::new(request.contract, &request.fields).restricted_to(&self.grant.visible_fields);
         let view = if request.resume.is_some() { view.with_revisions() } else { view };
         let after = request.resume.filter(|revision| *revision != Revision::default());
-        let options = WatchOptions { after, ..self.watch_options(request.selection, request.coalesce) };
+        let with_deleted = request.with_deleted;
+        let options =
+            WatchOptions { after, with_deleted, ..self.watch_options(request.selection, request.coalesce) };
         let watcher = self.service.hub.subscribe(view, options);
         watcher.map_err(|error| self.service.log_if_exhausted(self.caller, error.into()))
     }
@@ -121,11 +125,20 @@ impl<'a> PodReader<'a> {
     pub(crate) fn watch_metadata(
         &self,
         kinds: Vec<ObjectKind>,
+        with_pods: bool,
         selection: Selection,
         coalesce: bool,
         waker: &Waker,
     ) -> Result<MetadataWatcher, Refusal> {
-        let request = MetadataRequest { kinds, has_details: self.grant.is_unrestricted() };
+        // The namespace of a pod is told only to a caller that could read it in a watch of pods.
+        let sees_pods = self.grant.allows(Operation::Watch)
+            && self.grant.require_visible(["metadata.uid", "metadata.namespace"]).is_ok();
+        let request = MetadataRequest {
+            kinds,
+            has_details: self.grant.is_unrestricted(),
+            has_pod_namespaces: with_pods && sees_pods,
+            has_deleted_node: with_pods,
+        };
         let options = self.watch_options(selection, coalesce);
         let watcher = self.service.hub.subscribe_to_metadata(&options, request, waker);
         watcher.map_err(|error| self.service.log_if_exhausted(self.caller, error.into()))
@@ -137,6 +150,7 @@ impl<'a> PodReader<'a> {
             coalesce,
             selector: selection.0,
             after: None,
+            with_deleted: false,
             caller: self.caller.peer.clone(),
             share: self.caller.share.clone(),
         }

@@ -29,7 +29,7 @@ use super::metadata::{MetadataHub, MetadataRequest, MetadataWatcher};
 use super::options::WatchOptions;
 use super::publisher::Publisher;
 use super::registry::{Registration, Registry};
-use super::start::{StartContent, WatchStart};
+use super::start::{DeletedPods, StartContent, WatchStart};
 use super::stats::HubStats;
 use super::sync::{AtomicU64, Mutex, MutexGuard};
 use super::view::View;
@@ -96,9 +96,9 @@ impl Hub {
     ) -> (Self, Publisher) {
         let history = History::new(limits);
         let state = Arc::new(HubState {
+            metadata: MetadataHub::new(snapshot.clone()),
             snapshot,
             containers: Arc::new(ContainerHub::new()),
-            metadata: MetadataHub::new(),
             meter,
             max_pinned_bytes,
             registry: Mutex::new(Registry::new(history.start.clone())),
@@ -115,7 +115,7 @@ impl Hub {
     /// # Errors
     /// A limit is reached, the history does not have all those changes, or the server shuts down.
     pub fn subscribe(&self, view: View, options: WatchOptions) -> Result<Watcher, SubscribeError> {
-        let WatchOptions { after, queue_capacity, .. } = options;
+        let WatchOptions { after, queue_capacity, with_deleted, .. } = options;
         let taken_watch = options.share.take(Resource::Watches)?;
         let state = &self.state;
         // Load this before the history: an empty history begins at this revision.
@@ -141,7 +141,8 @@ impl Hub {
             None => {
                 let snapshot = state.snapshot.load_full();
                 let revision = snapshot.revision();
-                (StartContent::Pods(SnapshotCursor::new(snapshot)), revision)
+                let deleted = with_deleted.then(|| DeletedPods::new(snapshot.clone()));
+                (StartContent::Pods(SnapshotCursor::new(snapshot), deleted), revision)
             }
             Some((after, history)) => {
                 let Some(missed) = history.changes_after(after, current) else {

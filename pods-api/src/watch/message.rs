@@ -1,5 +1,7 @@
 //! The messages of watches: complete gRPC messages, which watches share.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use pods_api_proto::v1alpha1::EventType;
 
@@ -12,6 +14,9 @@ use crate::wire::varint::{
 
 /// The number of the field `revision`. The kubelet's message may get further fields, but hardly a thousand.
 const REVISION_FIELD: u32 = 1000;
+
+/// The number of the field `deleted_ms_ago`.
+const AGE_FIELD: u32 = 1001;
 
 /// Enough for everything before the pod: the gRPC prefix, the type, the revision, and the pod's tag and
 /// length.
@@ -95,6 +100,18 @@ impl EventMessage {
         let field = pod_field(contract);
         let mut head = BytesMut::with_capacity(MAX_HEAD_BYTES);
         put_head(&mut head, contract, event_type, revision, length_field_len(field, pod.len()));
+        put_length_head(&mut head, field, pod.len());
+        Self::new(head.freeze(), pod)
+    }
+
+    /// Encodes a message of v1alpha1 for a pod that was deleted before the watch. It shares the bytes of the pod.
+    pub(super) fn deleted_earlier(pod: Bytes, age: Duration) -> Self {
+        let field = pod_field(Contract::V1alpha1);
+        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        let rest_len = varint_field_len(AGE_FIELD, age) + length_field_len(field, pod.len());
+        let mut head = BytesMut::with_capacity(MAX_HEAD_BYTES);
+        put_head(&mut head, Contract::V1alpha1, EventType::Deleted, None, rest_len);
+        put_varint_field(&mut head, AGE_FIELD, age);
         put_length_head(&mut head, field, pod.len());
         Self::new(head.freeze(), pod)
     }

@@ -2,29 +2,36 @@
 //!
 //! A watch reads the objects and their changes from their cache, [`crate::objects`]. Which namespaces it
 //! sends depends on the pods, so the store logs each pod that may have entered or left a selection. It does
-//! that only while there is a watch, and at a cost that depends neither on the number of pods nor on that of
-//! namespaces.
+//! that only while there is a watch, or once a watch has asked for the namespace of each pod. The cost depends
+//! neither on the number of pods nor on that of namespaces.
 
 mod kind;
+mod membership;
+mod pod_namespaces;
 mod selected_pods;
 mod status;
 #[cfg(test)]
 #[cfg(not(feature = "loom"))]
 mod tests;
+mod told_pods;
 mod watcher;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use pods_api_proto::podsapi::v1::KindStatus;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
+use self::membership::Standing;
+use self::pod_namespaces::PodNamespaces;
+use self::told_pods::ToldPods;
 pub(crate) use self::watcher::{MetadataRequest, MetadataWatcher};
 use super::log::Log;
 use super::wakers::Wakers;
-use crate::objects::{ClusterObjects, ObjectCache, ObjectKind};
-use crate::pod::{ChangeKind, NodeName, PodChange, PodUid, Snapshot};
+use crate::objects::{CachedObjects, ClusterObject, ClusterObjects, ObjectCache, ObjectKind};
+use crate::pod::{ArcCell, ChangeKind, ClusterFacts, NodeName, PodChange, PodUid, Snapshot};
 use crate::util::lock;
 
 /// For how long a kind still counts as wanted after its last watch has ended. That is enough to run `doctor`,
@@ -36,8 +43,20 @@ const WANTED_FOR: Duration = Duration::from_mins(3);
 pub(crate) struct MetadataHub {
     /// Set before the workers have clients, unless the API server is no source.
     source: OnceLock<ObjectSource>,
-    /// The pods that were added, relabelled or deleted, or whose tombstones have gone. The store appends.
+    snapshots: Arc<ArcCell<Snapshot>>,
+    /// The pods that were added, relabelled or deleted, that terminate, or whose tombstones have gone. The
+    /// store appends.
     pods: Log<PodUid>,
+    /// Whether a watch has asked for the namespace of each pod. It is ordered like `open`.
+    follows_pods: AtomicBool,
+    /// The store tells the control thread that it has logged pods.
+    has_logged_pods: Notify,
+    /// The control thread and the workers lock it, after they have borrowed the cached namespaces.
+    pod_namespaces: Mutex<PodNamespaces>,
+    /// The pods that have got another verdict. Only the holder of `pod_namespaces` appends.
+    decided: Log<PodUid>,
+    /// The last state of the Node, also after its deletion. It is locked like `pod_namespaces`.
+    last_node: Mutex<Option<Arc<ClusterObject>>>,
     /// The number of open watches of each kind. A watch counts itself before it loads the pods, and the store
     /// reads the count after it has published them. Both use `SeqCst`, so that one of them sees the other.
     open: [AtomicUsize; ObjectKind::ALL.len()],
@@ -53,13 +72,20 @@ pub(crate) struct MetadataHub {
 struct ObjectSource {
     objects: Arc<ClusterObjects>,
     node: NodeName,
+    facts: watch::Receiver<ClusterFacts>,
 }
 
 impl MetadataHub {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(snapshots: Arc<ArcCell<Snapshot>>) -> Self {
         Self {
             source: OnceLock::new(),
+            snapshots,
             pods: Log::new(),
+            follows_pods: AtomicBool::new(false),
+            has_logged_pods: Notify::new(),
+            pod_namespaces: Mutex::default(),
+            decided: Log::new(),
+            last_node: Mutex::default(),
             open: Default::default(),
             last_end: Mutex::default(),
             is_closed: AtomicBool::new(false),
@@ -67,26 +93,85 @@ impl MetadataHub {
         }
     }
 
-    /// Sets the cache that watches read, and the name of the own Node. Without it, they say that the API
-    /// server is no source.
-    pub(crate) fn set_source(&self, objects: Arc<ClusterObjects>, node: NodeName) {
-        let _ = self.source.set(ObjectSource { objects, node });
+    /// Sets the cache that watches read, the name of the own Node, and the state of the source of pods.
+    /// Without them, watches say that the API server is no source.
+    pub(crate) fn set_source(
+        &self,
+        objects: Arc<ClusterObjects>,
+        node: NodeName,
+        facts: watch::Receiver<ClusterFacts>,
+    ) {
+        let _ = self.source.set(ObjectSource { objects, node, facts });
     }
 
     /// Wakes the watches after each change of the cache, and when the wait for a first list is over. Runs
     /// until it is dropped, if there is a cache.
     pub(crate) async fn relay(&self) {
-        let Some(ObjectSource { objects, .. }) = self.source.get() else { return };
+        let Some(ObjectSource { objects, facts, .. }) = self.source.get() else { return };
         tokio::join!(
             self.relay_kind(objects.get(ObjectKind::Node)),
-            self.relay_kind(objects.get(ObjectKind::Namespace))
+            self.relay_kind(objects.get(ObjectKind::Namespace)),
+            self.note_pod_namespaces(objects.get(ObjectKind::Namespace), facts.clone()),
         );
+    }
+
+    /// Keeps the namespaces of the pods current, also for the watches to come.
+    async fn note_pod_namespaces(&self, cache: &ObjectCache, mut facts: watch::Receiver<ClusterFacts>) {
+        while !self.follows_pods.load(Ordering::SeqCst) {
+            self.has_logged_pods.notified().await;
+        }
+        let mut changes = cache.subscribe();
+        loop {
+            let due = self.pod_namespaces(&changes.borrow_and_update()).next_due();
+            tokio::select! {
+                () = self.has_logged_pods.notified() => {}
+                Ok(()) = changes.changed() => {}
+                Ok(()) = facts.changed() => {}
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+            }
+        }
+    }
+
+    /// Begins to note the namespace of each pod, if this is the first watch that asks.
+    fn follow_pod_namespaces(&self) -> ToldPods {
+        self.follows_pods.store(true, Ordering::SeqCst);
+        self.has_logged_pods.notify_one();
+        ToldPods::new(&self.decided)
+    }
+
+    /// Brings the namespaces of the pods up to date, and returns them.
+    fn pod_namespaces(&self, cached: &CachedObjects) -> MutexGuard<'_, PodNamespaces> {
+        let mut namespaces = lock(&self.pod_namespaces);
+        let Some(source) = self.source.get() else { return namespaces };
+        let decided = namespaces.update(cached, &source.facts, &self.pods, &self.snapshots);
+        if !decided.is_empty() {
+            for pod in decided {
+                self.decided.append(pod);
+            }
+            self.wakers.wake();
+        }
+        namespaces
+    }
+
+    /// Notes the cached Node, and returns its last state.
+    fn last_node(&self, cached: &CachedObjects) -> Option<Arc<ClusterObject>> {
+        let mut last = lock(&self.last_node);
+        match cached.objects.values().next() {
+            Some(node) => *last = Some(node.clone()),
+            // The Node is not known, rather than deleted.
+            None if !cached.exist() => *last = None,
+            None => {}
+        }
+        last.clone()
     }
 
     async fn relay_kind(&self, cache: &ObjectCache) {
         let mut changes = cache.subscribe();
         loop {
             let deadline = changes.borrow_and_update().start_deadline();
+            if cache.kind == ObjectKind::Node {
+                self.last_node(&cache.borrow());
+            }
             self.wakers.wake();
             // The cache has the sender, so neither wait fails.
             if let Some(deadline) = deadline {
@@ -121,16 +206,20 @@ impl MetadataHub {
 
     /// Notifies the watches of namespaces of the pods that they have to look at.
     pub(super) fn note_changes(&self, snapshot: &Snapshot, changes: &[Arc<PodChange>]) {
-        if !self.is_watched(ObjectKind::Namespace) {
+        let follows_pods = self.follows_pods.load(Ordering::SeqCst);
+        if !follows_pods && !self.is_watched(ObjectKind::Namespace) {
             return;
         }
-        let changed = changes.iter().filter(|change| can_change_selection(change));
+        let changed = changes
+            .iter()
+            .filter(|change| can_change_selection(change) || (follows_pods && is_leaving(change)));
         let mut has_news = false;
         for uid in changed.map(|change| change.record().uid()).chain(&snapshot.forgotten) {
             self.pods.append(uid.clone());
             has_news = true;
         }
         if has_news {
+            self.has_logged_pods.notify_one();
             self.wakers.wake();
         }
     }
@@ -168,4 +257,9 @@ impl MetadataHub {
 fn can_change_selection(change: &PodChange) -> bool {
     change.kind() != ChangeKind::Modified
         || change.old_state().is_some_and(|old| old.labels() != change.record().labels())
+}
+
+/// A deletion timestamp can decide which namespace a pod belongs to.
+fn is_leaving(change: &PodChange) -> bool {
+    matches!(Standing::of(change.record()), Standing::Terminating | Standing::Gone)
 }

@@ -16,6 +16,8 @@ pub struct WatchOptions {
     pub selector: Option<Arc<Selector>>,
     /// Continues after this revision. `None` starts with all pods.
     pub after: Option<Revision>,
+    /// Whether an initial sync ends with the deleted pods.
+    pub with_deleted: bool,
     /// Who opens the watch.
     pub caller: Peer,
     /// The caller's share of the server's resources. The watch uses a part of it.
@@ -29,6 +31,7 @@ impl Default for WatchOptions {
             coalesce: false,
             selector: None,
             after: None,
+            with_deleted: false,
             caller: Peer::unknown(0, 0),
             share: Share::alone(),
         }

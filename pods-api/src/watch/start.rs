@@ -10,8 +10,8 @@ use super::hub::HubState;
 use super::message::EventMessage;
 use super::registry::ViewLog;
 use super::start_cache::StartCache;
-use super::view::Contract;
-use crate::pod::{PageLayout, Selector, SnapshotCursor};
+use super::view::{Contract, View};
+use crate::pod::{PageLayout, Revision, Selector, Snapshot, SnapshotCursor};
 
 /// The pages of stalled watches may use this fraction of the limit for slow watches, in addition to it.
 const PAGES_SHARE_OF_LIMIT: usize = 16;
@@ -26,10 +26,31 @@ pub(super) struct WatchStart {
 
 #[derive(Debug)]
 pub(super) enum StartContent {
-    /// The pods of a snapshot.
-    Pods(SnapshotCursor),
+    /// The pods of a snapshot, and then its deleted pods if the client has asked for them.
+    Pods(SnapshotCursor, Option<DeletedPods>),
     /// The changes since the client's last watch.
     Changes(MissedChanges),
+}
+
+/// The deleted pods of a snapshot that a watch has yet to send.
+#[derive(Debug)]
+pub(super) struct DeletedPods {
+    snapshot: Arc<Snapshot>,
+    /// The watch has passed the deletions up to this revision.
+    passed: Revision,
+}
+
+impl DeletedPods {
+    pub(super) fn new(snapshot: Arc<Snapshot>) -> Self {
+        Self { snapshot, passed: Revision::default() }
+    }
+
+    fn next(&mut self, view: &View, selector: Option<&Selector>) -> Option<EventMessage> {
+        let tombstone =
+            self.snapshot.tombstones().after(self.passed).find(|it| is_selected(selector, &it.record))?;
+        self.passed = tombstone.deleted;
+        Some(view.deleted_earlier(&tombstone.record, tombstone.left.elapsed()))
+    }
 }
 
 impl WatchStart {
@@ -50,7 +71,7 @@ impl WatchStart {
         let view = &log.view;
         let cache = self.cache.as_ref();
         match &mut self.content {
-            StartContent::Pods(pods) => {
+            StartContent::Pods(pods, deleted) => {
                 // Only a watch of all pods with all fields can send the joined messages of the snapshot.
                 if cache.is_none() && selector.is_none() {
                     let layout = match view.contract() {
@@ -63,7 +84,9 @@ impl WatchStart {
                     }
                 }
 
-                let record = pods.find(|record| is_selected(selector, record))?;
+                let Some(record) = pods.find(|record| is_selected(selector, record)) else {
+                    return Some((deleted.as_mut()?.next(view, selector)?, 1));
+                };
                 let message = match cache {
                     Some(cache) => cache.added(view, &record),
                     None => view.added(&record),
@@ -84,6 +107,6 @@ impl WatchStart {
 
     /// Whether this is an initial sync, at whose end the client can expect a message.
     pub(super) fn is_initial_sync(&self) -> bool {
-        matches!(self.content, StartContent::Pods(_))
+        matches!(self.content, StartContent::Pods(..))
     }
 }

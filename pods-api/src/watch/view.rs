@@ -5,6 +5,8 @@
 //! of the pod's record. Messages with selected fields are encoded once for each change, if there is room to
 //! keep them.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use pods_api_proto::v1alpha1::EventType;
 
@@ -120,6 +122,11 @@ impl View {
     /// Returns the message for a pod of the initial sync.
     pub(super) fn added(&self, record: &Record) -> EventMessage {
         self.state(EventType::Added, record, None)
+    }
+
+    /// Returns the message for a deleted pod of the initial sync. `record` is its last state.
+    pub(super) fn deleted_earlier(&self, record: &Record, age: Duration) -> EventMessage {
+        EventMessage::deleted_earlier(record.projection(&self.mask), age)
     }
 
     /// Returns the message with the state of a pod. Whole pods are not copied.

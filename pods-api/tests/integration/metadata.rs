@@ -1,6 +1,8 @@
 //! The stream of namespaces and the Node, with an API server that the tests control. `cluster::metadata` has
 //! the real one.
 
+mod deleted_pods;
+
 use std::collections::BTreeSet;
 use std::fs;
 

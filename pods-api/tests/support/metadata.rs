@@ -113,7 +113,12 @@ async fn next_event(
         Some(stream) => stream,
         None => {
             let mut client = MetadataClient::new(connect(socket).await?);
-            stream.insert(client.watch(WatchMetadataRequest { kinds: kinds.into() }).await?.into_inner())
+            stream.insert(
+                client
+                    .watch(WatchMetadataRequest { kinds: kinds.into(), with_pods: false })
+                    .await?
+                    .into_inner(),
+            )
         }
     };
     Ok(stream.message().await?.ok_or("the watch has ended without an error")?)

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use pods_api_proto::podsapi::v1::WatchContainersRequest;
 use pods_api_proto::podsapi::v1::container_event::Type;
 use pods_api_proto::podsapi::v1::containers_client::ContainersClient;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -43,13 +43,12 @@ impl StoreWriter {
     pub(super) async fn follow(&self, options: &Options) {
         let connector = Connector::new(options, Purpose::Calls);
         let failed = |error: Error| {
-            // The first failure can be an orderly upgrade of the server.
             let last = self.problem.send_replace(Some(error.clone()));
-            if last.is_some_and(|last| last.to_string() != error.to_string()) {
+            if error.is_news_after(last.as_ref()) {
                 tracing::warn!(%error, "the cache of containers is stale");
             }
         };
-        stream_call::repeat(|| self.call(&connector), Error::NoContainers, failed).await;
+        stream_call::repeat(|| self.call(&connector), Error::NoContainers, failed, &Notify::new()).await;
     }
 
     /// Follows one call on a new connection to its end.

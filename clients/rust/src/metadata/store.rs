@@ -2,13 +2,16 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::task::Waker;
 
 use pods_api_proto::podsapi::v1::ObjectKind;
 use tokio::sync::watch;
 
-use crate::{Error, ObjectMetadata, Options};
+use super::pod_namespaces::{CachedPods, PodNamespaces};
+use crate::{Error, ObjectMetadata, Options, Pod, PodExt as _};
 
 const NOT_SENT: &str = "the server has not sent the namespaces and the Node yet";
+const UNDECIDED: &str = "the server cannot tell which namespace of this name the pod belongs to";
 
 /// An equal object is never replaced, so pointers show changes.
 #[derive(Debug, Default)]
@@ -21,46 +24,87 @@ pub(super) struct Objects {
 #[derive(Debug, Default)]
 pub(crate) struct MetadataStore {
     pub(super) objects: Objects,
-    of_namespaces: KindState,
-    of_node: KindState,
+    of_namespaces: Kind,
+    of_node: Kind,
     /// The number of the cache's pods in each namespace, with the deleted ones.
     pods: HashMap<String, usize>,
     /// The namespaces that the server has removed, and that stay for these pods.
     removed: HashSet<String>,
+    /// The same for the Node, which stays for all pods.
+    is_node_removed: bool,
+    pub(crate) of_pods: PodNamespaces,
+    /// Whether the server tells the namespace of each pod. Otherwise, as in a fake cache, a pod gets the first
+    /// namespace of its name that the cache sees with it.
+    are_told_by_server: bool,
+    /// [`UNDECIDED`]. It is made in advance, so that a read allocates nothing.
+    undecided: Arc<str>,
     /// Tells the wait for the first sync why it waits. `None` once the server has sent the objects, or has
     /// refused to.
     pub(crate) first_answer: watch::Sender<Option<Error>>,
-    /// Notifies the readers of changes.
-    pub(super) changed: watch::Sender<()>,
+    /// The readers that wait for a change, by their numbers.
+    pub(super) readers: HashMap<u64, Waker>,
 }
 
 #[derive(Debug, Default)]
-struct KindState {
+struct Kind {
     is_wanted: bool,
-    /// Why the objects can be outdated, or are not known.
-    problem: Option<Error>,
+    state: KindState,
     /// Why an object is missing. It is made in advance, so that a read allocates nothing.
     reason: Arc<str>,
 }
 
+/// What the cache knows about one kind.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum KindState {
+    /// The stream has neither sent a status nor failed.
+    #[default]
+    Awaited,
+    Current,
+    /// The server does not follow the API server, or the cache has no stream. The last known objects stay.
+    Stale(Error),
+    /// The API server refuses the server. The cache has no objects.
+    Forbidden(Error),
+    /// The server refuses the agent. The cache has no objects.
+    Denied(Error),
+}
+
 impl MetadataStore {
     pub(crate) fn new(options: &Options) -> Self {
-        let state = |is_wanted, reason: &str| KindState { is_wanted, problem: None, reason: reason.into() };
+        let kind = |is_wanted, reason: &str| Kind { is_wanted, reason: reason.into(), ..Kind::default() };
         let mut store = Self {
-            of_namespaces: state(options.has_namespaces, "call Options::with_namespaces"),
-            of_node: state(options.has_node, "call Options::with_node"),
+            of_namespaces: kind(options.has_namespaces, "call Options::with_namespaces"),
+            of_node: kind(options.has_node, "call Options::with_node"),
+            undecided: UNDECIDED.into(),
             ..Self::default()
         };
-        if options.has_namespaces || options.has_node {
-            let problem = Error::MetadataStale(NOT_SENT.into());
-            store.first_answer.send_replace(Some(problem.clone()));
-            store.fail(&problem);
-        }
+        store.await_answer();
         store
+    }
+
+    pub(super) fn is_wanted(&self) -> bool {
+        self.of_namespaces.is_wanted || self.of_node.is_wanted
     }
 
     pub(crate) fn namespace(&self, name: &str) -> Result<Arc<ObjectMetadata>, Error> {
         self.objects.namespaces.get(name).cloned().ok_or_else(|| self.of_namespaces.not_known())
+    }
+
+    pub(super) fn namespace_of(&self, pod: &str) -> Result<Arc<ObjectMetadata>, Error> {
+        match (&self.of_namespaces.state, self.of_pods.get(pod)) {
+            (KindState::Forbidden(_), _) | (_, None) => Err(self.of_namespaces.not_known()),
+            (_, Some(own)) => own.object.clone().ok_or_else(|| Error::NotKnown(self.undecided.clone())),
+        }
+    }
+
+    /// Whether the cache lacks the namespace of a pod, and is about to get it.
+    pub(crate) fn expects_namespace_of(&self, pod: &Pod) -> bool {
+        match self.of_namespaces.state {
+            // The access rule can hide the name.
+            _ if pod.namespace().is_empty() => false,
+            KindState::Awaited => true,
+            KindState::Current => self.of_pods.get(pod.uid()).is_none(),
+            _ => false,
+        }
     }
 
     pub(super) fn node(&self) -> Result<Arc<ObjectMetadata>, Error> {
@@ -72,51 +116,99 @@ impl MetadataStore {
     }
 
     pub(super) fn problem(&self) -> Option<Error> {
-        self.of_namespaces.problem.as_ref().or(self.of_node.problem.as_ref()).cloned()
+        let mut wanted = [&self.of_namespaces, &self.of_node].into_iter().filter(|kind| kind.is_wanted);
+        wanted.find_map(|kind| kind.state.problem())
     }
 
-    pub(crate) fn set_problem(&mut self, kind: ObjectKind, problem: Option<Error>) {
-        let state = if kind == ObjectKind::Node { &mut self.of_node } else { &mut self.of_namespaces };
-        if state.is_wanted {
-            state.reason = match &problem {
-                Some(problem) => problem.to_string().into(),
-                None => "the server has not sent this object".into(),
-            };
-            state.problem = problem;
+    /// Drops the objects of the kind if the state is a refusal.
+    pub(super) fn set_state(&mut self, kind: ObjectKind, state: KindState) {
+        let own = if kind == ObjectKind::Node { &mut self.of_node } else { &mut self.of_namespaces };
+        if !own.is_wanted {
+            return;
         }
+        own.reason = match state.problem() {
+            Some(problem) => problem.to_string().into(),
+            None => "the server has not sent this object".into(),
+        };
+        own.state = state;
+        if !matches!(own.state, KindState::Forbidden(_) | KindState::Denied(_)) {
+            return;
+        }
+
+        if kind == ObjectKind::Node {
+            self.objects.node = None;
+            self.is_node_removed = false;
+        } else {
+            self.objects.namespaces.clear();
+            self.objects.cluster_uid = None;
+            self.removed.clear();
+            self.of_pods.clear();
+        }
+        self.wake_readers();
+    }
+
+    pub(crate) fn set_states(&mut self, state: &KindState) {
+        self.set_state(ObjectKind::Namespace, state.clone());
+        self.set_state(ObjectKind::Node, state.clone());
     }
 
     /// Notes why the cache has no stream. A refusal ends the wait for the first sync.
-    pub(super) fn fail(&mut self, error: &Error) {
-        self.set_problem(ObjectKind::Namespace, Some(error.clone()));
-        self.set_problem(ObjectKind::Node, Some(error.clone()));
+    pub(crate) fn fail(&mut self, error: &Error) {
+        self.set_states(&KindState::after(error.clone()));
         let keeps_waiting = self.first_answer.borrow().is_some() && !error.is_refusal();
         self.first_answer.send_replace(keeps_waiting.then(|| error.clone()));
     }
 
-    pub(crate) fn put(&mut self, kind: ObjectKind, object: ObjectMetadata) {
+    /// After a denial, lets pods and the first sync wait for the next answer, as they do at the start. Returns
+    /// whether there was one.
+    pub(crate) fn await_after_denial(&mut self) -> bool {
+        let is_denied = [&self.of_namespaces, &self.of_node]
+            .iter()
+            .any(|kind| matches!(kind.state, KindState::Denied(_)));
+        if is_denied {
+            self.await_answer();
+        }
+        is_denied
+    }
+
+    fn await_answer(&mut self) {
+        self.set_states(&KindState::Awaited);
+        self.first_answer.send_replace(self.problem());
+    }
+
+    pub(crate) fn put(&mut self, kind: ObjectKind, object: ObjectMetadata, pods: &CachedPods) {
+        self.store(kind, object);
+        self.assign_all_by_name(pods);
+    }
+
+    fn store(&mut self, kind: ObjectKind, object: ObjectMetadata) {
         if kind == ObjectKind::Node {
+            self.is_node_removed = false;
             if self.objects.node.as_deref() != Some(&object) {
                 self.objects.node = Some(object.into());
             }
         } else {
             self.removed.remove(&object.name);
             if self.objects.namespaces.get(&object.name).map(Arc::as_ref) != Some(&object) {
-                self.objects.namespaces.insert(object.name.clone(), object.into());
+                let object = Arc::new(object);
+                self.of_pods.update(&object);
+                self.objects.namespaces.insert(object.name.clone(), object);
             }
         }
-        self.changed.send_replace(());
+        self.wake_readers();
     }
 
+    /// Removes an object, or marks it if it stays for pods.
     pub(crate) fn remove(&mut self, kind: ObjectKind, name: &str) {
         if kind == ObjectKind::Node {
-            self.objects.node = None;
+            self.is_node_removed = !self.pods.is_empty();
+            self.objects.node.take_if(|_| !self.is_node_removed);
         } else if self.pods.contains_key(name) {
             self.removed.insert(name.to_owned());
         } else {
             self.objects.namespaces.remove(name);
         }
-        self.changed.send_replace(());
+        self.wake_readers();
     }
 
     /// Makes these the objects of a kind, by their names.
@@ -130,14 +222,55 @@ impl MetadataStore {
             self.remove(kind, name);
         }
         for object in listed.into_values() {
-            self.put(kind, object);
+            self.store(kind, object);
         }
     }
 
     /// An empty UID is not known.
     pub(crate) fn set_cluster_uid(&mut self, uid: &str) {
         self.objects.cluster_uid = (!uid.is_empty()).then(|| uid.into());
-        self.changed.send_replace(());
+        self.wake_readers();
+    }
+
+    /// Notes what the server has said about the namespace of these pods.
+    pub(super) fn tell(&mut self, pods: Vec<String>, namespace: Option<ObjectMetadata>) {
+        let namespace = namespace.map(|told| match self.objects.namespaces.get(&told.name) {
+            Some(named) if named.uid == told.uid => named.clone(),
+            _ => told.into(),
+        });
+        for pod in pods {
+            self.of_pods.tell(pod, namespace.clone());
+        }
+    }
+
+    pub(super) fn set_told_by_server(&mut self, are_told: bool, pods: &CachedPods) {
+        self.are_told_by_server = are_told;
+        self.assign_all_by_name(pods);
+    }
+
+    /// Notes a pod that is new or has changed.
+    pub(crate) fn note_pod(&mut self, pod: &Pod) {
+        // An outdated namespace can be an earlier one of the same name.
+        if !self.are_told_by_server && matches!(self.of_namespaces.state, KindState::Current) {
+            self.assign_by_name(pod);
+        }
+    }
+
+    fn assign_all_by_name(&mut self, pods: &CachedPods) {
+        if self.are_told_by_server {
+            return;
+        }
+        for entry in pods.values().filter(|entry| !entry.is_deleted()) {
+            self.assign_by_name(&entry.pod);
+        }
+    }
+
+    fn assign_by_name(&mut self, pod: &Pod) {
+        if let Some(named) = self.objects.namespaces.get(pod.namespace())
+            && !self.removed.contains(pod.namespace())
+        {
+            self.of_pods.assign(pod, named);
+        }
     }
 
     /// Notes that the cache has one pod more or less in a namespace.
@@ -153,13 +286,38 @@ impl MetadataStore {
                 if self.removed.remove(namespace) {
                     self.remove(ObjectKind::Namespace, namespace);
                 }
+                if self.is_node_removed {
+                    self.remove(ObjectKind::Node, "");
+                }
             }
+        }
+    }
+
+    fn wake_readers(&mut self) {
+        for (_, reader) in self.readers.drain() {
+            reader.wake();
         }
     }
 }
 
-impl KindState {
+impl Kind {
     fn not_known(&self) -> Error {
         Error::NotKnown(self.reason.clone())
+    }
+}
+
+impl KindState {
+    /// The state after the stream has ended with an error.
+    pub(crate) fn after(error: Error) -> Self {
+        if error.is_denial() { Self::Denied(error) } else { Self::Stale(error) }
+    }
+
+    /// Why the objects can be outdated, or are not known.
+    pub(super) fn problem(&self) -> Option<Error> {
+        match self {
+            Self::Awaited => Some(Error::MetadataStale(NOT_SENT.into())),
+            Self::Current => None,
+            Self::Stale(error) | Self::Forbidden(error) | Self::Denied(error) => Some(error.clone()),
+        }
     }
 }

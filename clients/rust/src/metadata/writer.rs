@@ -6,80 +6,111 @@ use std::convert::Infallible;
 use pods_api_proto::podsapi::v1::kind_status::State;
 use pods_api_proto::podsapi::v1::metadata_client::MetadataClient;
 use pods_api_proto::podsapi::v1::metadata_event::Type;
-use pods_api_proto::podsapi::v1::{MetadataEvent, ObjectKind, WatchMetadataRequest};
+use pods_api_proto::podsapi::v1::{KindStatus, MetadataEvent, ObjectKind, WatchMetadataRequest};
 use tonic::Status;
 
+use super::{CachedPods, KindState, MetadataStore};
 use crate::connector::{Connector, Purpose};
 use crate::watch::configure;
 use crate::writer::SharedState;
 use crate::{Error, ObjectMetadata, Options, stream_call};
 
-/// The objects of each kind by their names, until the first status of that kind.
-type InitialObjects = HashMap<ObjectKind, HashMap<String, ObjectMetadata>>;
+/// Applies the events of one call.
+#[derive(Debug, Default)]
+pub(crate) struct CallReader {
+    /// The objects of each kind by their names, until the first status of that kind. `None` before the first
+    /// event.
+    initial: Option<HashMap<ObjectKind, HashMap<String, ObjectMetadata>>>,
+}
 
 /// Never returns.
 pub(crate) async fn follow(state: &SharedState, options: &Options) {
     let connector = Connector::new(options, Purpose::Watch);
     let failed = |error: Error| {
         let last = state.read().store.metadata.problem();
-        state.write().store.metadata.fail(&error);
-        // The first failure can be an orderly upgrade of the server.
-        if last.is_some_and(|last| last.to_string() != error.to_string()) {
+        state.update_metadata(|metadata, _| metadata.fail(&error));
+        if error.is_news_after(last.as_ref()) {
             warn(&error);
         }
     };
-    stream_call::repeat(|| call(state, options, &connector), Error::NoMetadata, failed).await;
+    stream_call::repeat(
+        || call(state, options, &connector),
+        Error::NoMetadata,
+        failed,
+        &state.retry_metadata,
+    )
+    .await;
 }
 
 /// Follows one call on a new connection to its end.
 async fn call(state: &SharedState, options: &Options, connector: &Connector) -> Result<Infallible, Error> {
     let wanted = [(ObjectKind::Namespace, options.has_namespaces), (ObjectKind::Node, options.has_node)];
     let kinds = wanted.into_iter().filter(|(_, is_wanted)| *is_wanted).map(|(kind, _)| kind.into()).collect();
-    let request = options.add_selectors(stream_call::request(WatchMetadataRequest { kinds }))?;
+    let request = WatchMetadataRequest { kinds, with_pods: true };
+    let request = options.add_selectors(stream_call::request(request))?;
     let mut client = MetadataClient::new(connector.connect(configure).await?.0);
     let mut events = client.watch(request).await.map_err(Error::Call)?.into_inner();
 
-    let mut initial = InitialObjects::from(wanted.map(|(kind, _)| (kind, HashMap::new())));
+    let mut reader = CallReader::default();
     while let Some(event) = events.message().await.map_err(Error::Call)? {
-        apply(state, event, &mut initial);
+        if let Some(problem) = event.status.as_ref().and_then(|status| state_of(status).problem()) {
+            warn(&problem);
+        }
+        state.update_metadata(|metadata, pods| reader.apply(event, metadata, pods));
     }
     Err(Error::Call(Status::unavailable("the server has ended the watch")))
 }
 
-fn apply(state: &SharedState, event: MetadataEvent, initial: &mut InitialObjects) {
-    let (event_type, kind) = (event.r#type(), event.kind());
-    let object = event.object.unwrap_or_default();
-    match (event_type, initial.get_mut(&kind)) {
-        (Type::Synced, _) => {
-            state.read().store.metadata.first_answer.send_replace(None);
-        }
-        (Type::Unspecified, _) => {}
-        _ if kind == ObjectKind::Unspecified => {}
-        (Type::Updated, Some(listed)) => {
-            listed.insert(object.name.clone(), object);
-        }
-        (Type::Removed, Some(listed)) => {
-            listed.remove(&object.name);
-        }
-        (Type::Updated, None) => state.write().store.metadata.put(kind, object),
-        (Type::Removed, None) => state.write().store.metadata.remove(kind, &object.name),
-        (Type::Status, _) => {
-            let status = event.status.unwrap_or_default();
-            let is_current = status.state() == State::Current;
-            let problem = (!is_current).then(|| Error::MetadataStale(status.reason.into()));
-            if let Some(problem) = &problem {
-                warn(problem);
-            }
+impl CallReader {
+    pub(crate) fn apply(&mut self, event: MetadataEvent, metadata: &mut MetadataStore, pods: &CachedPods) {
+        let initial = self.initial.get_or_insert_with(|| {
+            // This call tells again which pods the server has.
+            metadata.of_pods.forget_all(pods);
+            [ObjectKind::Namespace, ObjectKind::Node].map(|kind| (kind, HashMap::new())).into()
+        });
 
-            let metadata = &mut state.write().store.metadata;
-            if let Some(listed) = initial.remove(&kind) {
-                metadata.replace(kind, listed);
+        let (event_type, kind) = (event.r#type(), event.kind());
+        match (event_type, event.object, initial.get_mut(&kind)) {
+            (Type::Synced, ..) => {
+                metadata.first_answer.send_replace(None);
             }
-            if kind == ObjectKind::Namespace {
-                metadata.set_cluster_uid(&status.cluster_uid);
+            _ if kind == ObjectKind::Unspecified => {}
+            (Type::Updated, Some(object), Some(listed)) => {
+                listed.insert(object.name.clone(), object);
             }
-            metadata.set_problem(kind, problem);
+            (Type::Removed, Some(object), Some(listed)) => {
+                listed.remove(&object.name);
+            }
+            (Type::Updated, Some(object), None) => metadata.put(kind, object, pods),
+            (Type::Removed, Some(object), None) => metadata.remove(kind, &object.name),
+            (Type::PodNamespace, object, _) => metadata.tell(event.pod_uids, object),
+            (Type::PodForgotten, ..) => {
+                for pod in &event.pod_uids {
+                    metadata.of_pods.forget(pod, pods);
+                }
+            }
+            (Type::Status, ..) => {
+                let status = event.status.unwrap_or_default();
+                if let Some(listed) = initial.remove(&kind) {
+                    metadata.replace(kind, listed);
+                }
+                if kind == ObjectKind::Namespace {
+                    metadata.set_cluster_uid(&status.cluster_uid);
+                    metadata.set_told_by_server(status.has_pods, pods);
+                }
+                metadata.set_state(kind, state_of(&status));
+            }
+            (Type::Unspecified | Type::Updated | Type::Removed, ..) => {}
         }
+    }
+}
+
+fn state_of(status: &KindStatus) -> KindState {
+    let problem = || Error::MetadataStale(status.reason.as_str().into());
+    match status.state() {
+        State::Current => KindState::Current,
+        State::Forbidden => KindState::Forbidden(problem()),
+        _ => KindState::Stale(problem()),
     }
 }
 

@@ -71,16 +71,17 @@ fn address_leads_to_its_owner_or_else_the_last_one() {
 }
 
 #[test]
-fn deleted_pod_is_found_for_a_minute() {
+fn deleted_pod_is_found_for_two_minutes_and_its_address_for_one() {
     let reads = |store: &Store, now| {
         let (container, ip) = (store.by_container_id("c-a", now), store.by_ip(ADDRESS.into(), now));
         [store.by_uid("a", now), store.by_name("shop", "web", now), container, ip].map(show)
     };
     let (mut store, start) = (Store::default(), Instant::now());
-    let [last, later] = [60, 61].map(|seconds| start + Duration::from_secs(seconds));
+    let [minute, last, later] = [60, 120, 121].map(|seconds| start + Duration::from_secs(seconds));
     store.put(pod("a").into(), start);
     store.remove("a", start);
-    assert_eq!(reads(&store, last), ["a deleted", "a deleted", "a main deleted", "a deleted released"]);
+    assert_eq!(reads(&store, minute), ["a deleted", "a deleted", "a main deleted", "a deleted released"]);
+    assert_eq!(reads(&store, last), ["a deleted", "a deleted", "a main deleted", "none"]);
     assert_eq!(store.pods().count(), 0);
     assert_eq!(reads(&store, later), ["none"; 4]);
 
@@ -176,11 +177,12 @@ fn namespace_stays_as_long_as_one_of_its_pods() {
 
     let (mut store, start) = (Store::new(&Options::default().with_namespaces()), Instant::now());
     store.put(pod("a").into(), start);
-    store.metadata.put(ObjectKind::Namespace, ObjectMetadata { name: "shop".into(), ..Default::default() });
+    let (metadata, pods) = store.metadata_with_pods();
+    metadata.put(ObjectKind::Namespace, ObjectMetadata { name: "shop".into(), ..Default::default() }, pods);
     store.metadata.remove(ObjectKind::Namespace, "shop");
     store.put(terminating("a").into(), start);
     store.remove("a", start);
-    for (seconds, is_known) in [(60, true), (61, false)] {
+    for (seconds, is_known) in [(120, true), (121, false)] {
         let other = crate::fake::PodBuilder::new("other", &seconds.to_string()).build();
         store.put(other.into(), start + Duration::from_secs(seconds));
         assert_eq!(store.metadata.namespace("shop").is_ok(), is_known);

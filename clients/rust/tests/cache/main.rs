@@ -13,6 +13,7 @@ use pods_api_client::fake::{self, PodBuilder};
 use pods_api_client::{Cache, Change, Changes, Client, Error, Key, Options, Pod, PodExt as _, Status, Watch};
 use pods_api_proto::v1alpha1::EventType::{Added, Deleted, Modified, Unspecified};
 use pods_api_proto::v1alpha1::WatchPodsEvent;
+use prost::Message as _;
 use server::{FakeCall, FakeServer};
 use tokio::time::timeout;
 use tokio_stream::StreamExt as _;
@@ -53,7 +54,7 @@ async fn cache_resumes_or_replaces_its_pods_at_once() {
     server.reject(Status::failed_precondition("not ready")).await;
     let call = server.accept("0").await;
     assert!(call.mask.as_ref().unwrap().contains(",metadata.ownerReferences,"));
-    let undecodable = WatchPodsEvent { r#type: Added.into(), pod: "no pod".into(), revision: 0 };
+    let undecodable = WatchPodsEvent { r#type: Added.into(), pod: "no pod".into(), ..Default::default() };
     call.events.send(Ok(undecodable)).await.unwrap();
     call.sync(&[pod("a", "a1"), pod("b", "b1")], 5).await;
     cache.wait_for_sync(Duration::MAX).await.unwrap();
@@ -80,6 +81,29 @@ async fn cache_resumes_or_replaces_its_pods_at_once() {
     let call = server.accept("0").await;
     drop((cache, changes));
     timeout(TIMEOUT, call.events.closed()).await.expect("the watch ends with its cache");
+}
+
+#[tokio::test]
+async fn only_a_cache_asks_for_deleted_pods() {
+    let mut server = FakeServer::start();
+    let cache = Cache::start(server.options());
+    let call = server.accept("0").await;
+    assert!(call.with_deleted);
+    for (uid, deleted_ms_ago) in [("old", 121_000), ("job", 1)] {
+        let pod = pod(uid, uid).encode_to_vec().into();
+        let event = WatchPodsEvent { r#type: Deleted.into(), pod, revision: 0, deleted_ms_ago };
+        call.events.send(Ok(event)).await.unwrap();
+    }
+    call.sync(&[], 1).await;
+    cache.wait_for_sync(TIMEOUT).await.unwrap();
+    assert_eq!(["old", "job"].map(|uid| cache.by_uid(uid).map(|found| found.is_deleted)), [None, Some(true)]);
+
+    let _without = Cache::start(server.options().max_deleted(0));
+    let call = server.accept("0").await;
+    assert!(!call.with_deleted);
+    let mut watch = Watch::new(server.options());
+    let (_, call) = tokio::join!(watch.recv(), server.accept("0"));
+    assert!(!call.with_deleted);
 }
 
 #[tokio::test]

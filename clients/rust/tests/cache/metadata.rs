@@ -1,6 +1,8 @@
 //! Tests of the namespaces, the Node and the cluster's UID in a cache.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use pods_api_client::fake::{self, PodBuilder};
@@ -10,6 +12,7 @@ use pods_api_proto::podsapi::v1::kind_status::State;
 use pods_api_proto::podsapi::v1::metadata_event::Type;
 use pods_api_proto::podsapi::v1::{KindStatus, MetadataEvent};
 use tokio::time::timeout;
+use tokio_stream::StreamExt as _;
 
 use crate::TIMEOUT;
 use crate::memory::without_allocation;
@@ -25,12 +28,22 @@ fn object(name: &str, tenant: &str) -> ObjectMetadata {
 
 fn updated(kind: ObjectKind, name: &str, tenant: &str) -> MetadataEvent {
     let object = Some(object(name, tenant));
-    MetadataEvent { r#type: Type::Updated.into(), kind: kind.into(), object, status: None }
+    MetadataEvent { r#type: Type::Updated.into(), kind: kind.into(), object, ..Default::default() }
 }
 
 fn status(kind: ObjectKind, state: State, reason: &str, cluster_uid: &str) -> MetadataEvent {
-    let status = KindStatus { state: state.into(), reason: reason.into(), cluster_uid: cluster_uid.into() };
-    MetadataEvent { r#type: Type::Status.into(), kind: kind.into(), object: None, status: Some(status) }
+    let status = KindStatus {
+        state: state.into(),
+        reason: reason.into(),
+        cluster_uid: cluster_uid.into(),
+        has_pods: false,
+    };
+    MetadataEvent {
+        r#type: Type::Status.into(),
+        kind: kind.into(),
+        status: Some(status),
+        ..Default::default()
+    }
 }
 
 fn synced() -> MetadataEvent {
@@ -47,7 +60,7 @@ async fn expect(changes: &mut MetadataChanges, expected: &[&str]) {
     let tenant =
         |object: Option<Arc<ObjectMetadata>>| object.map_or("none".into(), |it| it.labels["tenant"].clone());
     for expected in expected {
-        let change = match timeout(TIMEOUT, changes.recv()).await.unwrap() {
+        let change = match timeout(TIMEOUT, changes.next()).await.unwrap().unwrap() {
             MetadataChange::Namespace(name, namespace) => format!("{name} {}", tenant(namespace)),
             MetadataChange::Node(node) => format!("node {}", tenant(node)),
             MetadataChange::ClusterUid(uid) => format!("cluster {}", uid.unwrap_or_default()),
@@ -81,6 +94,9 @@ async fn cache_follows_namespaces_and_the_node_over_a_lost_connection() {
     });
     assert_eq!([&*shop.unwrap(), &node.unwrap()], [&object("shop", "a"), &object("node-1", "all")]);
     assert!(matches!(missing, Err(Error::NotKnown(_))) && &*uid.unwrap() == "c1");
+    let [own, other] = ["web", "other"].map(|name| PodBuilder::new("shop", name).build());
+    let found = without_allocation(|| [&own, &other].map(|pod| cache.namespace_of(pod).is_ok()));
+    assert_eq!(found, [true, false]);
     expect(&mut changes, &["cluster c1", "other b", "shop a"]).await;
     send(&call, [updated(Namespace, "shop", "a2")]).await;
     expect(&mut changes, &["shop a2"]).await;
@@ -94,7 +110,7 @@ async fn cache_follows_namespaces_and_the_node_over_a_lost_connection() {
     expect(&mut changes, &["other none"]).await;
     assert_eq!(*cache.namespace("shop").unwrap(), object("shop", "a2"));
     assert_eq!(cache.metadata_stale().unwrap().to_string(), "an outage");
-    send(&call, [MetadataEvent { r#type: Type::Removed.into(), ..updated(Node, "node-1", "") }]).await;
+    send(&call, [status(Node, State::Forbidden, "grant list", "")]).await;
     expect(&mut changes, &["node none"]).await;
 }
 
@@ -111,6 +127,7 @@ async fn pods_work_if_namespaces_are_not_known() {
         pods.sync(&[], 1).await;
         let (request, events) = server.metadata_calls.recv().await.unwrap();
         assert_eq!(request.get_ref().kinds, [i32::from(Namespace)]);
+        assert!(request.get_ref().with_pods);
         for event in answer {
             events.send(event).await.unwrap();
         }
@@ -137,4 +154,59 @@ async fn fake_cache_can_be_given_namespaces_and_the_node() {
     writer.set_metadata_stale(Some(Error::NoMetadata));
     expect(&mut changes, &["shop none"]).await;
     assert!(matches!(cache.metadata_stale(), Some(Error::NoMetadata)));
+}
+
+#[test]
+fn fake_cache_never_waits_and_knows_the_namespaces_of_its_pods() {
+    let [old, new] = ["old", "new"].map(|name| PodBuilder::new("shop", name).build());
+    let (cache, writer) = fake::cache([old.clone()]);
+    let mut changes = cache.changes();
+    let context = &mut Context::from_waker(Waker::noop());
+    assert!(pin!(changes.recv()).poll(context).is_ready());
+    for tenant in ["first", "second"] {
+        writer.put_namespace(ObjectMetadata { uid: tenant.into(), ..object("shop", tenant) });
+    }
+    writer.put(new.clone());
+    assert_eq!([old, new].map(|pod| cache.namespace_of(&pod).unwrap().uid.clone()), ["first", "second"]);
+}
+
+#[tokio::test]
+async fn denied_agent_works_once_it_is_admitted() {
+    let mut server = FakeServer::start();
+    let cache = Cache::start(server.options().with_namespaces());
+    let mut changes = cache.changes();
+    server.reject(Status::permission_denied("no rule")).await;
+    assert!(changes.recv().await.unwrap_err().is_refusal());
+
+    // The call for the metadata is denied later, so its own pause has not ended when the pods sync.
+    skip(Duration::from_secs(1)).await;
+    let (_, events) = server.metadata_calls.recv().await.unwrap();
+    events.send(Err(Status::permission_denied("no rule"))).await.unwrap();
+    while !cache.metadata_stale().unwrap().is_refusal() {
+        tokio::task::yield_now().await;
+    }
+    skip(Duration::from_secs(29)).await;
+
+    let pods = server.accept("0").await;
+    pods.sync(&[PodBuilder::new("shop", "web").build()], 1).await;
+    let call = server.metadata_calls.recv().await.unwrap();
+    send(&call, [updated(Namespace, "shop", "a"), status(Namespace, State::Current, "", "c1"), synced()])
+        .await;
+    let added = timeout(TIMEOUT, changes.recv()).await.unwrap().unwrap();
+    cache.wait_for_sync(TIMEOUT).await.unwrap();
+    assert_eq!(*cache.namespace_of(added.pod()).unwrap(), object("shop", "a"));
+}
+
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+#[test]
+fn metadata_is_stale_when_the_cache_has_ended() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let cache = runtime.block_on(async { Cache::start(FakeServer::start().options().with_node()) });
+    drop(runtime);
+    assert!(cache.metadata_stale().unwrap().to_string().contains("has ended"));
 }

@@ -28,6 +28,7 @@ pub(crate) struct FakeServer {
 /// Dropping it ends the watch.
 pub(crate) struct FakeCall {
     pub(crate) mask: Option<String>,
+    pub(crate) with_deleted: bool,
     pub(crate) events: mpsc::Sender<Result<WatchPodsEvent, Status>>,
 }
 
@@ -64,13 +65,22 @@ impl FakeServer {
             response.metadata_mut().insert("x-pods-api-revision", 1.into());
         }
         answer.send(Ok(response)).unwrap();
-        FakeCall { mask: metadata("x-kubernetes-fieldmask"), events }
+        FakeCall {
+            mask: metadata("x-kubernetes-fieldmask"),
+            with_deleted: request.get_ref().with_deleted,
+            events,
+        }
     }
 }
 
 impl FakeCall {
     pub(crate) async fn send(&self, kind: EventType, pod: &Pod, revision: u64) {
-        let event = WatchPodsEvent { r#type: kind.into(), pod: pod.encode_to_vec().into(), revision };
+        let event = WatchPodsEvent {
+            r#type: kind.into(),
+            pod: pod.encode_to_vec().into(),
+            revision,
+            deleted_ms_ago: 0,
+        };
         // The cache can have ended the call.
         let _ = self.events.send(Ok(event)).await;
     }

@@ -35,7 +35,10 @@ pub(super) fn watch_metadata(
     waker: &Waker,
 ) -> Result<MetadataWatcher, Status> {
     let selection = selection(reader, metadata, "namespaces and the Node")?;
-    Ok(reader.watch_metadata(kinds(message)?, selection, metadata.coalesce()?, waker)?)
+    let request = WatchMetadataRequest::decode(message).map_err(|error| {
+        Status::invalid_argument(format!("the request is no WatchMetadataRequest: {error}"))
+    })?;
+    Ok(reader.watch_metadata(kinds(&request)?, request.with_pods, selection, metadata.coalesce()?, waker)?)
 }
 
 /// Returns the pods that a watch of `subject` selects. Refuses the options that only a watch of pods has.
@@ -53,12 +56,9 @@ fn selection(reader: PodReader<'_>, metadata: &Metadata, subject: &str) -> Resul
 }
 
 /// Returns the kinds that a request asks for, each once.
-fn kinds(message: &[u8]) -> Result<Vec<ObjectKind>, Status> {
-    let request = WatchMetadataRequest::decode(message).map_err(|error| {
-        Status::invalid_argument(format!("the request is no WatchMetadataRequest: {error}"))
-    })?;
+fn kinds(request: &WatchMetadataRequest) -> Result<Vec<ObjectKind>, Status> {
     let mut kinds = Vec::new();
-    for number in request.kinds {
+    for &number in &request.kinds {
         let kind = match v1::ObjectKind::try_from(number) {
             Ok(v1::ObjectKind::Namespace) => ObjectKind::Namespace,
             Ok(v1::ObjectKind::Node) => ObjectKind::Node,

@@ -1,6 +1,8 @@
 //! ListPods, GetPod and the start of WatchPods. The answers are bytes as stored: nothing is encoded here.
 
 use bytes::Bytes;
+use pods_api_proto::v1alpha1::WatchPodsRequest;
+use prost::Message as _;
 use tonic::Code;
 
 use super::counters::Api;
@@ -58,6 +60,7 @@ pub(super) fn watch(
     api: Api,
     metadata: &Metadata,
     last_mask: &mut LastMask,
+    message: &[u8],
 ) -> Result<Watcher, Status> {
     let contract = match api {
         Api::Documented => Contract::Documented,
@@ -69,6 +72,9 @@ pub(super) fn watch(
         coalesce: metadata.coalesce()?,
         resume: metadata.resume()?,
         selection: metadata.selection(reader)?,
+        // A malformed request asks for nothing.
+        with_deleted: contract == Contract::V1alpha1
+            && WatchPodsRequest::decode(message).is_ok_and(|request| request.with_deleted),
     };
     Ok(reader.watch(request)?)
 }
@@ -93,7 +99,6 @@ fn pod_uid(message: &[u8]) -> Result<&str, Status> {
 #[cfg(test)]
 mod tests {
     use pods_api_proto::v1alpha1::GetPodRequest;
-    use prost::Message as _;
 
     use super::*;
 

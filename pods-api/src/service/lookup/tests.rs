@@ -5,6 +5,7 @@ use prost::Message as _;
 
 use super::*;
 use crate::pod::testing::{PodSketch, snapshot_of, snapshot_with_sandbox};
+use crate::pod::{ArcCell, ByteMeter, SourceId, StoreConfig, StoreWriter, Update};
 use crate::pod::{CgroupId, Pid};
 use crate::wire::PodView;
 
@@ -159,6 +160,32 @@ fn finished_pod_is_found_by_its_address_only_after_the_wait_and_is_marked() {
     assert!(matches!(is_released(with_address("u1"), false), Ok(false)));
     assert!(matches!(is_released(finished("u1", 0), false), Err(LookupError::NotYet(_))));
     assert!(matches!(is_released(finished("u1", 0), true), Ok(true)));
+}
+
+#[test]
+fn deleted_pod_outlasts_its_address() {
+    let grant = Grant::of_everything("uid=0");
+    let finds = |age, key: &LookupKey| {
+        let snapshots = Arc::<ArcCell<Snapshot>>::default();
+        let config = StoreConfig { tombstones_kept_for: 2 * RELEASED_FOR, ..StoreConfig::default() };
+        let mut writer = StoreWriter::new(snapshots.clone(), ByteMeter::default(), &config, ());
+        let changes = [(vec![with_address("u1").source_pod()], Vec::new()), (Vec::new(), vec!["u1".into()])];
+        let updates = changes.map(|(pods, gone)| Update::Changes { source: SourceId::Manifest, pods, gone });
+        writer.apply(updates, Now { instant: std::time::Instant::now() - age, ..Now::read() });
+        let search = Search {
+            pods: &snapshots.load_full(),
+            locate: &Known::default(),
+            has_sandboxes: false,
+            grant: &grant,
+            fields: &grant.visible_fields,
+            finds_ended: true,
+            released_for: RELEASED_FOR,
+        };
+        search.find(key).is_ok()
+    };
+    let address = LookupKey::Ip([10, 0, 0, 5].into());
+    assert!(finds(Duration::ZERO, &address) && !finds(RELEASED_FOR, &address));
+    assert!(finds(RELEASED_FOR, &LookupKey::Uid("u1".into())));
 }
 
 #[test]

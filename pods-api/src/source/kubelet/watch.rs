@@ -47,7 +47,7 @@ impl KubeletWatch {
         config: &UpstreamConfig,
     ) -> Result<(ListedPods, Self), UpstreamError> {
         let mut list = IncomingList::new(WATCH, config);
-        let answer = list.wait_for(client(channel).watch_pods(WatchPodsRequest {})).await?;
+        let answer = list.wait_for(client(channel).watch_pods(WatchPodsRequest::default())).await?;
         let response = answer.map_err(|status| UpstreamError::call(WATCH, status))?;
         let mut watch = Self(response.into_inner());
 

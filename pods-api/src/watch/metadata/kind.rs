@@ -11,10 +11,11 @@ use pods_api_proto::podsapi::v1::KindStatus;
 use tokio::sync::watch::Receiver;
 
 use super::selected_pods::SelectedPods;
-use super::status;
+use super::told_pods::ToldPods;
 use super::watcher::WaitingEvent;
+use super::{MetadataHub, MetadataRequest, status};
 use crate::objects::{CachedObjects, ClusterObject, ObjectKind};
-use crate::pod::{ArcCell, Namespace, Revision, Snapshot};
+use crate::pod::{PodUid, Revision};
 use crate::watch::event_queue::EventQueue;
 
 /// The namespace whose UID identifies a cluster, by the convention of OpenTelemetry.
@@ -27,6 +28,10 @@ pub(super) struct KindWatch {
     cache: Option<Receiver<CachedObjects>>,
     /// `None` for the Node, which does not depend on pods.
     pods: Option<SelectedPods>,
+    /// `None` unless the watch tells the namespace of each pod.
+    told: Option<ToldPods>,
+    /// Whether a deleted Node keeps its last state.
+    has_deleted_node: bool,
     /// Whether the reason of a status may have the error of an attempt.
     has_details: bool,
     /// `None` while the client has no objects, because they are not known.
@@ -55,10 +60,20 @@ impl KindWatch {
         kind: ObjectKind,
         cache: Option<Receiver<CachedObjects>>,
         pods: Option<SelectedPods>,
-        has_details: bool,
+        request: &MetadataRequest,
+        hub: &MetadataHub,
     ) -> Self {
         let client = ClientState { kind, objects: BTreeMap::new(), status: None };
-        Self { cache, pods, has_details, position: None, client }
+        let has_pod_namespaces = kind == ObjectKind::Namespace && request.has_pod_namespaces;
+        Self {
+            cache,
+            pods,
+            told: has_pod_namespaces.then(|| hub.follow_pod_namespaces()),
+            has_deleted_node: kind == ObjectKind::Node && request.has_deleted_node,
+            has_details: request.has_details,
+            position: None,
+            client,
+        }
     }
 
     /// Whether the first status is queued.
@@ -67,20 +82,30 @@ impl KindWatch {
     }
 
     pub(super) fn remembered_ids(&self) -> usize {
-        self.client.objects.len() + self.pods.as_ref().map_or(0, SelectedPods::len)
+        self.client.objects.len()
+            + self.pods.as_ref().map_or(0, SelectedPods::len)
+            + self.told.as_ref().map_or(0, ToldPods::len)
     }
 
-    /// Queues what has changed since the last call: first the objects, and then the status.
-    pub(super) fn fill(&mut self, snapshots: &ArcCell<Snapshot>, queue: &mut EventQueue<WaitingEvent>) {
-        let touched = self.pods.as_mut().map(|pods| pods.update(snapshots)).unwrap_or_default();
+    /// Queues what has changed since the last call: first the objects, then the namespaces of the pods, and
+    /// then the status.
+    pub(super) fn fill(&mut self, hub: &MetadataHub, queue: &mut EventQueue<WaitingEvent>) {
+        let touched = self.pods.as_mut().map(|pods| pods.update(&hub.snapshots)).unwrap_or_default();
         let is_synced = self.is_synced();
+        let has_pods = self.told.is_some();
         let Some(cache) = &mut self.cache else {
             if !is_synced {
-                self.client.set_status(status::without_api_server(), queue);
+                self.client.set_status(KindStatus { has_pods, ..status::without_api_server() }, queue);
             }
             return;
         };
-        if is_synced && touched.is_empty() && !cache.has_changed().unwrap_or_default() {
+        let mut pods_to_compare = BTreeSet::new();
+        if let Some(told) = &mut self.told {
+            pods_to_compare.extend(touched.iter().map(|(pod, _)| pod.clone()));
+            told.read_decided(&mut pods_to_compare);
+        }
+        let has_changed_pods = !touched.is_empty() || !pods_to_compare.is_empty();
+        if is_synced && !has_changed_pods && !cache.has_changed().unwrap_or_default() {
             return;
         }
         let cached = cache.borrow_and_update();
@@ -88,11 +113,13 @@ impl KindWatch {
             return;
         }
 
-        let mut status = status::of(&cached, self.has_details);
+        let mut status = KindStatus { has_pods, ..status::of(&cached, self.has_details) };
         let is_known = status::is_known(&status);
         let position = self.position.take().filter(|_| is_known);
+        let last_node = if self.has_deleted_node { hub.last_node(&cached) } else { None };
         let mut to_compare: BTreeSet<Box<str>> =
-            touched.iter().map(Namespace::as_str).map(Box::from).collect();
+            touched.iter().map(|(_, name)| name.as_str().into()).collect();
+        to_compare.extend(last_node.iter().map(|node| node.name.clone()));
         let is_replayed =
             position.is_some_and(|position| self.client.replay(&cached, position, &mut to_compare, queue));
         if !is_replayed {
@@ -103,11 +130,21 @@ impl KindWatch {
             }
         }
 
-        let snapshot = snapshots.load();
+        let snapshot = hub.snapshots.load();
         for name in to_compare {
             let is_visible = is_known && self.pods.as_ref().is_none_or(|pods| pods.has_namespace(&name));
-            let object = if is_visible { cached.get_or_deleted(&name, &snapshot) } else { None };
-            self.client.set_object(&name, object, queue);
+            let object = cached.get_or_deleted(&name, &snapshot).or(last_node.as_ref());
+            self.client.set_object(&name, object.filter(|_| is_visible), queue);
+        }
+
+        if let (Some(told), Some(pods)) = (&mut self.told, &self.pods) {
+            let namespaces = hub.pod_namespaces(&cached);
+            told.read_decided(&mut pods_to_compare);
+            if position.is_none() {
+                pods_to_compare.extend(pods.uids().chain(told.pods()).cloned());
+            }
+            let verdict = |pod: &PodUid| namespaces.verdict(pod).filter(|_| is_known && pods.contains(pod));
+            told.tell(pods_to_compare.iter().map(|pod| (pod.clone(), verdict(pod))), queue);
         }
 
         if is_known {

@@ -35,18 +35,18 @@ impl SelectedPods {
         selected
     }
 
-    /// Looks again at each pod that the store has logged. Returns the namespaces of those that are selected,
-    /// or were so.
-    pub(super) fn update(&mut self, snapshots: &ArcCell<Snapshot>) -> Vec<Namespace> {
+    /// Looks again at each pod that the store has logged. Returns those that are selected, or were so, with
+    /// their namespaces.
+    pub(super) fn update(&mut self, snapshots: &ArcCell<Snapshot>) -> Vec<(PodUid, Namespace)> {
         let mut touched = Vec::new();
         while let Some(uid) = self.changed.peek().cloned() {
             self.changed.advance();
-            touched.extend(self.remove(&uid));
+            touched.extend(self.remove(&uid).map(|namespace| (uid.clone(), namespace)));
             // The store logs a pod after it has published it, so load the snapshot only now.
             if let Some(pod) = snapshots.load().get_or_deleted(uid.as_str())
                 && self.add_if_selected(pod)
             {
-                touched.push(pod.namespace().clone());
+                touched.push((uid, pod.namespace().clone()));
             }
         }
         touched
@@ -54,6 +54,14 @@ impl SelectedPods {
 
     pub(super) fn len(&self) -> usize {
         self.pods.len()
+    }
+
+    pub(super) fn contains(&self, uid: &PodUid) -> bool {
+        self.pods.contains_key(uid)
+    }
+
+    pub(super) fn uids(&self) -> impl Iterator<Item = &PodUid> {
+        self.pods.keys()
     }
 
     pub(super) fn has_namespace(&self, name: &str) -> bool {

@@ -40,5 +40,5 @@ pub(super) fn is_known(status: &KindStatus) -> bool {
 }
 
 fn status(state: State, reason: &str) -> KindStatus {
-    KindStatus { state: state.into(), reason: reason.to_owned(), cluster_uid: String::new() }
+    KindStatus { state: state.into(), reason: reason.to_owned(), ..KindStatus::default() }
 }

@@ -1,5 +1,7 @@
 //! Watches of metadata with a real store and real caches, to which the tests give the events of the API server.
 
+mod pods;
+
 use std::task::Waker;
 
 use pods_api_proto::podsapi::v1::MetadataEvent;
@@ -25,6 +27,7 @@ struct Server {
     writer: StoreWriter<Publisher>,
     snapshots: Arc<ArcCell<Snapshot>>,
     objects: Arc<ClusterObjects>,
+    facts: watch::Sender<ClusterFacts>,
     now: Now,
     version: u64,
 }
@@ -36,8 +39,9 @@ impl Server {
         let config = StoreConfig { tombstones_kept_for: TOMBSTONES, ..StoreConfig::default() };
         let writer = StoreWriter::new(snapshots.clone(), ByteMeter::default(), &config, publisher);
         let objects = Arc::new(ClusterObjects::new(None));
-        hub.metadata().set_source(objects.clone(), "n1".into());
-        Self { hub, writer, snapshots, objects, now: Now::read(), version: 0 }
+        let facts = watch::Sender::default();
+        hub.metadata().set_source(objects.clone(), "n1".into(), facts.subscribe());
+        Self { hub, writer, snapshots, objects, facts, now: Now::read(), version: 0 }
     }
 
     /// Has the pod `web` in `shop`, and the namespaces `kube-system`, `shop` and `bank`.
@@ -96,7 +100,7 @@ impl Server {
     }
 
     fn watch_with(&self, kinds: &[ObjectKind], options: &WatchOptions) -> MetadataWatcher {
-        let request = MetadataRequest { kinds: kinds.into(), has_details: false };
+        let request = MetadataRequest { kinds: kinds.into(), ..MetadataRequest::default() };
         self.hub.subscribe_to_metadata(options, request, Waker::noop()).unwrap()
     }
 
@@ -115,6 +119,10 @@ fn object(name: &str, instance: &str, team: &str) -> Value {
 
 fn describe(event: &MetadataEvent) -> String {
     match (&event.object, &event.status) {
+        _ if event.r#type() == Type::PodForgotten => format!("forget {}", event.pod_uids.join(" ")),
+        (object, _) if event.r#type() == Type::PodNamespace => {
+            format!("{} in {}", event.pod_uids.join(" "), object.as_ref().map_or("?", |object| &object.uid))
+        }
         (Some(object), _) if event.r#type() == Type::Removed => format!("-{}", object.uid),
         (Some(object), _) => format!("{} {}", object.uid, object.labels["team"]),
         (_, Some(status)) => {
@@ -242,7 +250,7 @@ async fn objects_of_a_slow_list_are_current_before_the_watch_is_open() {
 #[tokio::test(start_paused = true)]
 async fn worker_is_woken_when_the_wait_for_the_first_list_is_over() {
     let server = Server::new();
-    let request = MetadataRequest { kinds: vec![Node], has_details: false };
+    let request = MetadataRequest { kinds: vec![Node], ..MetadataRequest::default() };
     let waker = std::future::poll_fn(|context| std::task::Poll::Ready(context.waker().clone())).await;
     let mut watch = server.hub.subscribe_to_metadata(&WatchOptions::default(), request, &waker).unwrap();
     let hub = server.hub.clone();
@@ -281,7 +289,7 @@ async fn objects_can_be_outdated_while_the_api_server_has_lost_etcd() {
     let server = Server::with_namespaces();
     let mut watch = server.synced_watch(&WatchOptions::default());
     for (feed, expected) in [(PodFeed::Stalled, "Outdated"), (PodFeed::Current, "Current")] {
-        let (_, facts) = tokio::sync::watch::channel(ClusterFacts { feed, ..ClusterFacts::default() });
+        let (_, facts) = watch::channel(ClusterFacts { feed, ..ClusterFacts::default() });
         server.objects.get(Namespace).note_stalls(facts).await;
         assert_eq!(events(&mut watch), [format!("Namespace {expected} kube-system1")]);
     }

@@ -7,19 +7,25 @@ use pods_api_proto::podsapi::v1::metadata_event::Type;
 use pods_api_proto::podsapi::v1::{self, KindStatus, MetadataEvent, ObjectMetadata};
 
 use super::kind::KindWatch;
+use super::membership::Verdict;
 use super::selected_pods::SelectedPods;
 use crate::objects::{ClusterObject, ObjectCache, ObjectKind};
+use crate::pod::PodUid;
 use crate::watch::event_queue::{EventQueue, QueuedEvent, QueuedWatch};
 use crate::watch::hub::HubState;
 use crate::watch::{EndReason, SubscribeError, WakerId, WatchKind, WatchOptions};
 
 /// What a client wants to watch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct MetadataRequest {
     /// Each at most once.
     pub(crate) kinds: Vec<ObjectKind>,
     /// Whether the reason of a status may have the error of an attempt.
     pub(crate) has_details: bool,
+    /// Whether the watch tells the namespace of each selected pod.
+    pub(crate) has_pod_namespaces: bool,
+    /// Whether a deleted Node keeps its last state.
+    pub(crate) has_deleted_node: bool,
 }
 
 /// An open watch of namespaces and the Node. Dropping it closes the watch.
@@ -40,6 +46,27 @@ pub(super) enum WaitingEvent {
     Updated(ObjectKind, Arc<ClusterObject>),
     Removed(ObjectKind, Arc<ClusterObject>),
     Status(ObjectKind, KindStatus),
+    Pods(Arc<PodsEvent>),
+    Synced,
+}
+
+/// What an event tells about the namespace of some pods.
+#[derive(Debug)]
+pub(super) struct PodsEvent {
+    /// Counts these events in one watch.
+    pub(super) number: u64,
+    /// `None` if the pods are forgotten.
+    pub(super) verdict: Option<Verdict>,
+    pub(super) pods: Vec<PodUid>,
+}
+
+/// A newer event makes an older one with the same key needless.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) enum EventKey {
+    Object(ObjectKind, Box<str>),
+    Status(ObjectKind),
+    /// No event replaces one about pods.
+    Pods(u64),
     Synced,
 }
 
@@ -48,7 +75,7 @@ impl MetadataWatcher {
     pub(in crate::watch) fn open(
         hub: Arc<HubState>,
         options: &WatchOptions,
-        MetadataRequest { kinds, has_details }: MetadataRequest,
+        request: MetadataRequest,
         waker: &Waker,
     ) -> Result<Self, SubscribeError> {
         let queue = EventQueue::open(hub.clone(), options, WatchKind::Metadata)?;
@@ -58,7 +85,7 @@ impl MetadataWatcher {
 
         let waker = hub.metadata.wakers.add(waker);
         let mut watches = Vec::new();
-        for &kind in &kinds {
+        for &kind in &request.kinds {
             let cache = hub.metadata.add_watch(kind).map(ObjectCache::subscribe);
             let pods = match kind {
                 ObjectKind::Namespace => {
@@ -66,9 +93,9 @@ impl MetadataWatcher {
                 }
                 ObjectKind::Node => None,
             };
-            watches.push(KindWatch::new(kind, cache, pods, has_details));
+            watches.push(KindWatch::new(kind, cache, pods, &request, &hub.metadata));
         }
-        Ok(Self { hub, kinds, watches, queue, is_marker_queued: false, waker })
+        Ok(Self { hub, kinds: request.kinds, watches, queue, is_marker_queued: false, waker })
     }
 }
 
@@ -81,7 +108,7 @@ impl QueuedWatch for MetadataWatcher {
         }
         let waiting_before = self.queue.len();
         for watch in &mut self.watches {
-            watch.fill(&self.hub.snapshot, &mut self.queue);
+            watch.fill(&self.hub.metadata, &mut self.queue);
         }
         if !self.is_marker_queued && self.watches.iter().all(KindWatch::is_synced) {
             self.queue.push(WaitingEvent::Synced);
@@ -130,22 +157,33 @@ impl WaitingEvent {
             Self::Status(kind, status) => {
                 MetadataEvent { status: Some(status), ..message(Type::Status, kind) }
             }
+            Self::Pods(event) => {
+                let (r#type, object) = match &event.verdict {
+                    Some(Verdict::Namespace(namespace)) => {
+                        (Type::PodNamespace, Some(namespace.object.to_message()))
+                    }
+                    Some(Verdict::Unknown) => (Type::PodNamespace, None),
+                    None => (Type::PodForgotten, None),
+                };
+                let pod_uids = event.pods.iter().map(PodUid::to_string).collect();
+                MetadataEvent { object, pod_uids, ..message(r#type, ObjectKind::Namespace) }
+            }
             Self::Synced => MetadataEvent { r#type: Type::Synced.into(), ..MetadataEvent::default() },
         }
     }
 }
 
 impl QueuedEvent for WaitingEvent {
-    /// The kind, and the name of the object.
-    type Key = (Option<ObjectKind>, Option<Box<str>>);
+    type Key = EventKey;
 
-    fn key(&self) -> Self::Key {
+    fn key(&self) -> EventKey {
         match self {
             Self::Updated(kind, object) | Self::Removed(kind, object) => {
-                (Some(*kind), Some(object.name.clone()))
+                EventKey::Object(*kind, object.name.clone())
             }
-            Self::Status(kind, _) => (Some(*kind), None),
-            Self::Synced => (None, None),
+            Self::Status(kind, _) => EventKey::Status(*kind),
+            Self::Pods(event) => EventKey::Pods(event.number),
+            Self::Synced => EventKey::Synced,
         }
     }
 
@@ -153,6 +191,13 @@ impl QueuedEvent for WaitingEvent {
         match self {
             Self::Updated(_, object) | Self::Removed(_, object) => object.text_bytes(),
             Self::Status(_, status) => status.reason.len(),
+            Self::Pods(event) => {
+                let uids: usize = event.pods.iter().map(|pod| size_of::<PodUid>() + pod.as_str().len()).sum();
+                match &event.verdict {
+                    Some(Verdict::Namespace(namespace)) => uids + namespace.object.text_bytes(),
+                    _ => uids,
+                }
+            }
             Self::Synced => 0,
         }
     }

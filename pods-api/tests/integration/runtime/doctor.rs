@@ -32,7 +32,7 @@ impl Pods for Kubelet {
         let added = self.0.iter().map(|pod| (EventType::Added, pod.clone()));
         let events: Vec<_> = added
             .chain([(EventType::InitialSyncComplete, Bytes::new())])
-            .map(|(kind, pod)| Ok(WatchPodsEvent { r#type: kind.into(), pod, revision: 0 }))
+            .map(|(kind, pod)| Ok(WatchPodsEvent { r#type: kind.into(), pod, ..WatchPodsEvent::default() }))
             .collect();
         Ok(Response::new(Box::pin(tokio_stream::iter(events).chain(tokio_stream::pending()))))
     }

@@ -264,7 +264,7 @@ async fn watch_grpc(record: Arc<Record>, socket: PathBuf, versions: Arc<Mutex<Ve
     let is_end = |status: &tonic::Status| status.message() == "the server is shutting down";
     let before = record.grpc.0.load(Ordering::SeqCst);
     let mut client = PodsClient::new(connect(&socket).await?);
-    let (revision, mut events) = match client.watch_pods(WatchPodsRequest {}).await {
+    let (revision, mut events) = match client.watch_pods(WatchPodsRequest::default()).await {
         Err(status) if is_end(&status) => return Ok(()),
         response => revision_of(response?)?,
     };

@@ -245,7 +245,7 @@ impl EventLog {
 
 async fn record(socket: &Path, into: &EventRecorder) -> Result<(), Box<dyn std::error::Error>> {
     let mut client = PodsClient::new(connect(socket).await?);
-    let mut stream = client.watch_pods(WatchPodsRequest {}).await?.into_inner();
+    let mut stream = client.watch_pods(WatchPodsRequest::default()).await?.into_inner();
     while let Some(event) = stream.message().await? {
         let mut recording = into.recording.lock().unwrap();
         match event.r#type() {

@@ -55,7 +55,7 @@ impl Follower {
 
 async fn watch(socket: &Path, followed: &Mutex<Followed>) -> Result<(), Box<dyn std::error::Error>> {
     let mut client = PodsClient::new(connect(socket).await?);
-    let mut request = Request::new(WatchPodsRequest {});
+    let mut request = Request::new(WatchPodsRequest::default());
     let revision = followed.lock().unwrap().revision;
     request.metadata_mut().insert("x-pods-api-resume", revision.into());
     let response = client.watch_pods(request).await;

@@ -179,7 +179,7 @@ fn cut(relay: JoinSet<()>, agents: &mut [LibraryAgent]) {
 fn expire_revisions(served: &ServedNode, pod: &str) {
     let watch = |revision| {
         Handle::current().block_on(async {
-            let mut request = Request::new(WatchPodsRequest {});
+            let mut request = Request::new(WatchPodsRequest::default());
             request.metadata_mut().insert("x-pods-api-resume", revision);
             let mut client = PodsClient::new(connect(&served.node.path(SOCKET)).await.unwrap());
             client.watch_pods(request).await.map(|response| response.into_parts().0)

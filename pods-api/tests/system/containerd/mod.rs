@@ -148,7 +148,7 @@ impl Watch {
         std::thread::spawn(move || {
             node::executor().block_on(async {
                 let mut client = PodsClient::new(node::connect(&socket).await.unwrap());
-                let mut stream = client.watch_pods(WatchPodsRequest {}).await.unwrap().into_inner();
+                let mut stream = client.watch_pods(WatchPodsRequest::default()).await.unwrap().into_inner();
                 while let Ok(Some(event)) = stream.message().await {
                     let Ok(pod) = v1::Pod::decode(event.pod.clone()) else { continue };
                     let uid = pod.metadata.unwrap_or_default().uid.unwrap_or_default();

@@ -75,7 +75,7 @@ impl Calls {
                     Err(status) => Err(status),
                 }
             }
-            Method::Watch => match pods::watch(reader, api, &metadata, last_mask) {
+            Method::Watch => match pods::watch(reader, api, &metadata, last_mask, &message) {
                 Ok(watcher) => return self.start_pod_watch(http2, stream, api, watcher, budget),
                 Err(status) => Err(status),
             },

@@ -48,7 +48,7 @@ impl State {
 
     /// Sends an event to the open watches.
     pub(super) fn send(&mut self, kind: EventType, pod: &Value) {
-        let event = WatchPodsEvent { r#type: kind.into(), pod: encoded(pod), revision: 0 };
+        let event = WatchPodsEvent { r#type: kind.into(), pod: encoded(pod), ..WatchPodsEvent::default() };
         self.watches.retain(|watch| watch.send(Ok(event.clone())).is_ok());
     }
 
@@ -76,10 +76,16 @@ impl Pods for KubeletService {
         let mut state = self.state.lock().unwrap();
         check_ready(&state)?;
         let (events, stream) = mpsc::unbounded_channel();
-        let added =
-            |pod: &Bytes| WatchPodsEvent { r#type: EventType::Added.into(), pod: pod.clone(), revision: 0 };
-        let end =
-            WatchPodsEvent { r#type: EventType::InitialSyncComplete.into(), pod: Bytes::new(), revision: 0 };
+        let added = |pod: &Bytes| WatchPodsEvent {
+            r#type: EventType::Added.into(),
+            pod: pod.clone(),
+            ..WatchPodsEvent::default()
+        };
+        let end = WatchPodsEvent {
+            r#type: EventType::InitialSyncComplete.into(),
+            pod: Bytes::new(),
+            ..WatchPodsEvent::default()
+        };
         for event in state.pods.values().map(added).chain([end]) {
             events.send(Ok(event)).unwrap();
         }
