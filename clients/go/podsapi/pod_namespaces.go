@@ -47,7 +47,12 @@ func (s *objectStore) tell(pods []types.UID, namespace *Object) {
 		}
 	}
 	for _, pod := range pods {
-		s.ofPods[pod] = podNamespace{object: namespace, isAtServer: true}
+		told := podNamespace{object: namespace, isAtServer: true}
+		// A server that has restarted can know less than the one before it.
+		if own := s.ofPods[pod]; namespace == nil && !own.isAtServer {
+			told.object = own.object
+		}
+		s.ofPods[pod] = told
 	}
 }
 

@@ -32,7 +32,9 @@ impl PodNamespaces {
 
     /// Notes what the server has said about a pod.
     pub(super) fn tell(&mut self, pod: String, object: Option<Arc<ObjectMetadata>>) {
-        self.0.insert(pod.into(), PodNamespace { object, is_at_server: true });
+        // A server that has restarted can know less than the one before it.
+        let earlier = self.0.remove(pod.as_str()).filter(|own| !own.is_at_server).and_then(|own| own.object);
+        self.0.insert(pod.into(), PodNamespace { object: object.or(earlier), is_at_server: true });
     }
 
     /// Gives a pod the namespace that has its name, unless it has one and is no static pod.
