@@ -76,15 +76,14 @@ impl SourceChecks<'_> {
         let works = if awaits_uids {
             detail += "; waiting a few seconds for the kubelet's UIDs of these pods";
             are_files_usable
-        } else if report.is_path_unused(&self.store.load()) {
+        } else if self.store.stats().is_manifest_path_unused() {
             detail += &format!(
-                "\n    the kubelet's configuration has no staticPodPath {UNTIL_RESTART}, and no pod from \
-                 here runs; if a pod is listed that the kubelet does not run, remove its manifest"
+                "\n    the kubelet's configuration has no staticPodPath {UNTIL_RESTART}, and it has no pod \
+                 from here; if a pod is listed that the kubelet does not run, remove its manifest"
             );
             true
         } else {
-            let served = self.store.load();
-            let refused = report.refused_pods(&served);
+            let refused = report.refused_pods(self.store);
             for pod in &refused {
                 detail += &format!(
                     "\n    {pod}: the kubelet has not started this pod; if this lasts, its log shows the reason"

@@ -100,13 +100,11 @@ impl StatusView {
 
         let mut checks = source_checks::all(&self.sources, store);
         if self.sources.api_server.is_some() {
-            let manifests = self.sources.manifests.as_ref();
-            let is_path_unused = manifests.is_some_and(|report| report.load().is_path_unused(&store.load()));
             checks.push(super::outage::check(
                 &store.outage().borrow(),
                 &store.load(),
                 self.sources.has_prober,
-                is_path_unused,
+                store.stats().is_manifest_path_unused(),
             ));
         }
         if let Some(check) = decoding::check(store.stats(), self.sources.container_runtime.as_deref()) {
@@ -277,7 +275,7 @@ impl StatusView {
             metrics::upstream(scrape, &status.load())?;
         }
         if let Some(status) = manifests {
-            metrics::manifests(scrape, &status.load(), &store.load())?;
+            metrics::manifests(scrape, &status.load(), store)?;
         }
         if let Some(status) = container_runtime {
             metrics::runtime(scrape, status)?;

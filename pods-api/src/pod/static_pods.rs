@@ -64,6 +64,8 @@ pub(super) struct StaticPods {
     sandboxes: HashMap<PodUid, StaticPodKey>,
     /// Those of `sandboxes` that have containers, also ended ones. Only a guessed path needs them.
     with_containers: HashSet<PodUid>,
+    /// The names of the manifests whose pod the kubelet has now. Only a guessed path needs them.
+    kept_manifests: HashSet<StaticPodKey>,
     /// The name of each published pod.
     published: HashMap<PodUid, StaticPodKey>,
     /// Manifests that wait for their UID, and until when. `None` if the kubelet did not list the pod in that
@@ -202,6 +204,11 @@ impl StaticPods {
         waits.copied().chain(first_set).chain(edits).chain(self.removed.next_due()).min()
     }
 
+    /// Whether the path of the manifests is guessed, and nothing shows that the kubelet has one of their pods.
+    pub(super) fn is_path_unused(&self) -> bool {
+        self.is_path_guessed && self.kept_manifests.is_empty()
+    }
+
     /// Whether an update may have changed a pod since the last call of [`StaticPods::take_changes`].
     pub(super) fn has_changes(&self) -> bool {
         !self.dirty.is_empty()
@@ -315,6 +322,16 @@ impl StaticPods {
             }
             // The kubelet can run a pod of this name from another path.
             pod = entry.pod_of_other_path(self.runtime).or(pod.filter(|_| !needs_proof()));
+        }
+
+        // Any version of the pod shows that the path is in use, also the one before an edit.
+        if self.is_path_guessed {
+            let is_kept = entry.manifest.is_some() && entry.identities().any(|it| has_proof(&it.uid));
+            if is_kept {
+                self.kept_manifests.insert(key.clone());
+            } else {
+                self.kept_manifests.remove(key);
+            }
         }
 
         // Without a manifest, the pod comes from the kubelet's list or from a mirror pod. It is not served in

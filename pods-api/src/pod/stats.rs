@@ -27,6 +27,7 @@ pub struct StoreStats {
     /// The time from the exit of a container to the first event that shows it.
     pub(crate) exit_delays: DurationHistogram,
     is_runtime_confirmed: AtomicBool,
+    is_manifest_path_unused: AtomicBool,
     publish_buckets: [AtomicU64; PUBLISH_SECONDS.len() + 1],
     publish_nanoseconds: AtomicU64,
 }
@@ -58,6 +59,12 @@ impl StoreStats {
         self.is_runtime_confirmed.load(Ordering::Relaxed)
     }
 
+    /// Whether the kubelet's configuration names no path for manifests, and nothing shows that the kubelet has
+    /// a pod from the usual one.
+    pub(crate) fn is_manifest_path_unused(&self) -> bool {
+        self.is_manifest_path_unused.load(Ordering::Relaxed)
+    }
+
     /// The durations of publications, from the first update of a batch until all watches are notified.
     pub fn publish_histogram(&self) -> PublishHistogram {
         PublishHistogram {
@@ -81,6 +88,10 @@ impl StoreStats {
 
     pub(super) fn confirm_runtime(&self) {
         self.is_runtime_confirmed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_manifest_path_unused(&self, is_unused: bool) {
+        self.is_manifest_path_unused.store(is_unused, Ordering::Relaxed);
     }
 
     pub(super) fn count_publication(&self, took: Duration) {

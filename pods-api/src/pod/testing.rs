@@ -23,7 +23,6 @@ pub struct PodSketch {
     labels: Vec<(String, String)>,
     ips: Vec<String>,
     container_ids: Vec<String>,
-    are_containers_running: bool,
     service_account: String,
     is_on_host_network: bool,
     pub(crate) has_sandbox: bool,
@@ -43,7 +42,6 @@ impl PodSketch {
             labels: Vec::new(),
             ips: Vec::new(),
             container_ids: Vec::new(),
-            are_containers_running: false,
             service_account: String::new(),
             is_on_host_network: false,
             has_sandbox: true,
@@ -81,12 +79,6 @@ impl PodSketch {
     /// Adds the status of a container with this `containerID`. The containers are named `c0`, `c1` and so on.
     pub fn container_id(mut self, id: &str) -> Self {
         self.container_ids.push(id.into());
-        self
-    }
-
-    /// Shows the containers as running. Otherwise, they have no state.
-    pub fn running(mut self) -> Self {
-        self.are_containers_running = true;
         self
     }
 
@@ -175,10 +167,6 @@ impl PodSketch {
         for (number, id) in self.container_ids.iter().enumerate() {
             let mut container = Vec::new();
             put_length_field(&mut container, 1, format!("c{number}").as_bytes());
-            if self.are_containers_running {
-                // A state with the empty field `running`.
-                put_length_field(&mut container, 2, &[0x12, 0]);
-            }
             put_length_field(&mut container, 8, id.as_bytes());
             put_length_field(&mut status, 8, &container);
         }
@@ -216,7 +204,7 @@ pub(crate) fn record_of(pod: &SourcePod, revision: u64) -> Arc<Record> {
 
 /// The first record of a pod. `live` are its containers and sandboxes in the runtime.
 #[cfg(test)]
-pub(super) fn new_record(
+pub(crate) fn new_record(
     pod: &SourcePod,
     live: &[ContainerRef],
     revision: Revision,

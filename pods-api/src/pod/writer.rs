@@ -248,6 +248,7 @@ impl<S: EventSink> StoreWriter<S> {
     /// Applies the changes of static pods.
     fn apply_static_pods(&mut self, now: Now) {
         let StaticChanges { pods, gone, completes_first_set } = self.static_pods.take_changes(now.instant);
+        self.stats.set_manifest_path_unused(self.static_pods.is_path_unused());
         if completes_first_set {
             self.delivered.push(SourceId::Manifest);
         }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::Scrape;
 use crate::apiserver::RestartReason;
-use crate::pod::{Snapshot, SourceId};
+use crate::pod::{PodStore, SourceId};
 use crate::source::apiserver::ApiServerReport;
 use crate::source::cri::{EventSource, RuntimeStatus};
 use crate::source::kubelet::{UpstreamLink, UpstreamReport};
@@ -118,7 +118,7 @@ pub(crate) fn runtime(scrape: &mut Scrape<'_>, status: &RuntimeStatus) -> fmt::R
 }
 
 /// The manifests of static pods.
-pub(crate) fn manifests(scrape: &mut Scrape<'_>, report: &ManifestReport, served: &Snapshot) -> fmt::Result {
+pub(crate) fn manifests(scrape: &mut Scrape<'_>, report: &ManifestReport, store: &PodStore) -> fmt::Result {
     scrape.gauge("pods_api_manifest_files", "Manifest files", report.files)?;
     scrape.gauge(
         "pods_api_manifest_files_failing",
@@ -133,7 +133,7 @@ pub(crate) fn manifests(scrape: &mut Scrape<'_>, report: &ManifestReport, served
     scrape.gauge(
         "pods_api_manifest_pods_refused",
         "Static pods that the kubelet has not started although their manifests are valid",
-        report.refused_pods(served).len(),
+        report.refused_pods(store).len(),
     )?;
     scrape.counter(
         "pods_api_manifest_failures",

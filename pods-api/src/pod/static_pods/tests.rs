@@ -566,6 +566,32 @@ fn finished_pod_of_a_guessed_path_stays_without_a_mirror_while_it_has_containers
 }
 
 #[test]
+fn guessed_path_is_in_use_while_the_kubelet_has_one_of_its_pods_in_any_state() {
+    let with_stated_uid = source_pod(metadata("kubelet", "web-n", "1"), false);
+    for file in [manifest("provisional", "web-n", "1"), with_stated_uid] {
+        let mut fixture = Fixture::new();
+        fixture.pods.is_path_guessed = true;
+        fixture.set_manifests(&[file]);
+        fixture.set_sandboxes(&[sandbox("other", "of-another-path-n", "1", 5)]);
+        assert!(fixture.pods.is_path_unused());
+
+        fixture.set_sandboxes(&[sandbox("kubelet", "web-n", "1", 5)]);
+        assert!(!fixture.pods.is_path_unused(), "the containers start or crash");
+        fixture.pods.set_has_containers(&"kubelet".into(), true);
+        fixture.set_sandboxes(&[stopped_sandbox("kubelet", "web-n")]);
+        assert!(!fixture.pods.is_path_unused(), "the pod has finished");
+        fixture.pods.set_has_containers(&"kubelet".into(), false);
+        fixture.take_changes();
+        assert!(fixture.pods.is_path_unused(), "the kubelet has dropped the pod");
+
+        fixture.set_mirror(&mirror("kubelet", "web-n", "1"));
+        assert!(!fixture.pods.is_path_unused());
+        fixture.set_manifests(&[]);
+        assert!(fixture.pods.is_path_unused());
+    }
+}
+
+#[test]
 fn dropped_pod_of_a_guessed_path_loses_the_kubelets_uid_and_so_its_status() {
     let mut fixture = Fixture::new();
     fixture.pods.is_path_guessed = true;

@@ -32,7 +32,7 @@ const DUPLICATE_WAIT: Duration = Duration::from_millis(200);
 pub(super) struct LoadedPod {
     pub(super) pod: SourcePod,
     /// When the pod was first seen, for the annotation `config.seen`.
-    pub(super) seen: Arc<str>,
+    seen: Arc<str>,
 }
 
 /// Pods by file. Clones share their content, so a report does not copy all pods after each change.

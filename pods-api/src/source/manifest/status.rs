@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use super::files::PublishedPods;
-use crate::pod::{Snapshot, SourcePod, shows_running_container};
+use crate::pod::PodStore;
 use crate::util::durations::{describe_next_attempt, format_age};
 
 /// A report describes at most this number of invalid files, and as many ignored ones. It only counts further
@@ -50,23 +50,13 @@ pub(crate) struct ManifestReport {
 }
 
 impl ManifestReport {
-    /// Whether nothing shows that the kubelet reads the path, because no pod from there runs. Containers that
-    /// have ended show only that it once did.
-    pub(crate) fn is_path_unused(&self, served: &Snapshot) -> bool {
-        let is_running = |pod: &SourcePod| {
-            served
-                .by_name(&pod.namespace, &pod.name)
-                .any(|record| shows_running_container(record.pod_bytes()))
-        };
-        self.is_path_guessed && !self.pods.values().any(|loaded| is_running(&loaded.pod))
-    }
-
     /// Names the pods that have a valid manifest and that the kubelet has not started, so that the snapshot
     /// does not have them.
-    pub(crate) fn refused_pods(&self, served: &Snapshot) -> Vec<String> {
-        if self.is_path_unused(served) {
+    pub(crate) fn refused_pods(&self, store: &PodStore) -> Vec<String> {
+        if store.stats().is_manifest_path_unused() {
             return Vec::new();
         }
+        let served = store.load();
         let pods = self.pods.values().map(|loaded| &loaded.pod);
         let refused = pods.filter(|pod| served.by_name(&pod.namespace, &pod.name).next().is_none());
         refused.map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect()
@@ -97,24 +87,4 @@ impl ManifestReport {
 
 fn counted(count: usize, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::ffi::OsStr;
-    use std::sync::Arc;
-
-    use super::super::files::LoadedPod;
-    use super::*;
-    use crate::pod::testing::{PodSketch, snapshot_of};
-
-    #[test]
-    fn only_a_running_container_shows_that_a_guessed_path_is_in_use() {
-        let pod = || PodSketch::new("a").container_id("containerd://a0");
-        let mut report = ManifestReport { is_path_guessed: true, ..ManifestReport::default() };
-        let loaded = LoadedPod { pod: pod().source_pod(), seen: "".into() };
-        report.pods.insert(OsStr::new("a.json").into(), Arc::new(loaded));
-        assert!(report.is_path_unused(&snapshot_of(&[pod()])));
-        assert!(!report.is_path_unused(&snapshot_of(&[pod().running()])));
-    }
 }
