@@ -68,7 +68,7 @@ impl Node {
 
     /// Encodes the response of ListPods. Returns the time that this takes.
     fn list(&self, mask: &Mask) -> Duration {
-        time(|| self.published.load().list(mask))
+        time(|| self.published.load().list(mask, usize::MAX))
     }
 
     fn watchers(&self, count: usize) -> Vec<Watcher> {

@@ -24,4 +24,5 @@ pub(crate) use process::{has_proc_of_this_namespace, is_alive};
 pub use rate::{RateClass, RateConfig, RateLimited};
 pub use resource::{Exhausted, Resource, ResourceLimits, Scope};
 pub use rule::{Rule, RuleError, Subject};
+pub(crate) use shares::CommonLimit;
 pub use shares::{Share, Shares, Taken};

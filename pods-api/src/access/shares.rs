@@ -68,6 +68,13 @@ pub struct Taken {
     amount: usize,
 }
 
+/// The limit of one resource for all callers together, for a use that belongs to no single caller.
+#[derive(Debug)]
+pub(crate) struct CommonLimit {
+    totals: Arc<Totals>,
+    resource: Resource,
+}
+
 impl Shares {
     /// Creates the shares with these limits.
     pub fn new(limits: ResourceLimits, rates: RateConfig) -> Self {
@@ -115,6 +122,11 @@ impl Shares {
         self.totals.held[resource as usize].load(Ordering::Relaxed)
     }
 
+    /// Returns the limit of a resource for all callers together.
+    pub(crate) fn common_limit(&self, resource: Resource) -> CommonLimit {
+        CommonLimit { totals: self.totals.clone(), resource }
+    }
+
     /// How often the limit of a resource was reached.
     pub fn times_exhausted(&self, resource: Resource, scope: Scope) -> u64 {
         self.totals.times_exhausted[resource as usize][scope as usize].load(Ordering::Relaxed)
@@ -124,6 +136,26 @@ impl Shares {
 impl Default for Shares {
     fn default() -> Self {
         Self::new(ResourceLimits::default(), RateConfig::default())
+    }
+}
+
+impl CommonLimit {
+    pub(crate) fn bound(&self) -> usize {
+        self.totals.server_limits[self.resource as usize]
+    }
+
+    /// The part of the limit that one caller can use.
+    pub(crate) fn share(&self) -> usize {
+        self.totals.caller_limits[self.resource as usize]
+    }
+
+    /// What the callers leave of the limit.
+    pub(crate) fn free(&self) -> usize {
+        self.bound().saturating_sub(self.totals.held[self.resource as usize].load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn count_reached(&self) {
+        self.totals.exhaust(self.resource, Scope::Server);
     }
 }
 

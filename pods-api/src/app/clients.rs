@@ -86,6 +86,7 @@ impl ClientServer {
         let service = Arc::new(Service {
             store: pipeline.store.clone(),
             hub: pipeline.hub.clone(),
+            lists: pipeline.lists.clone(),
             policy: config.policy.clone(),
             identify: locator.clone(),
             locate: locator,

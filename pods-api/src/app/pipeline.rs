@@ -6,9 +6,11 @@ use std::time::{Duration, SystemTime};
 use super::AppError;
 use super::node::LocalNode;
 use super::sources::RunningSources;
+use crate::access::Shares;
 use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
 use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
+use crate::service::OpenLists;
 use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup};
 use crate::state::{RevisionMark, SaverWaker};
 use crate::util::lock;
@@ -22,6 +24,7 @@ const STATIC_UID_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct Pipeline {
     pub(super) store: PodStore,
     pub(super) hub: Hub,
+    pub(super) lists: OpenLists,
     /// `None` if the Kubernetes API is not served.
     pub(super) timeline: Option<PodTimeline>,
     pub(super) kernel: KernelThread,
@@ -33,24 +36,26 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Starts all threads. `max_bytes` limits the memory of slow watches.
+    /// Starts all threads. Slow lists get the memory that the callers leave of `shares`.
     pub(super) fn start(
         config: &Config,
         node: LocalNode,
         programs: Option<KernelPrograms>,
-        max_bytes: usize,
+        shares: &Shares,
     ) -> Result<Self, AppError> {
         let snapshots = Arc::new(ArcCell::default());
         let meter = ByteMeter::default();
-        let (hub, publisher) = Hub::new(snapshots.clone(), meter.clone(), max_bytes);
+        let (hub, publisher) = Hub::new(snapshots.clone(), meter.clone(), config.limits.bytes);
+        let lists = OpenLists::new(meter.clone(), shares);
         let revisions = RevisionMark::new(config.state_directory.clone(), SystemTime::now());
         let store_config = store_config(config, &node, revisions.first());
 
-        // The store notifies the watches, the timeline of the Kubernetes API and the saver of each change.
+        // The store notifies the lists, the watches, the timeline of the Kubernetes API and the saver of each
+        // change, in this order.
         let serves_kubernetes_api = config.kubernetes_socket.is_some();
         let (timeline, recorder) = serves_kubernetes_api.then(|| PodTimeline::new(revisions.first())).unzip();
         let (saver, unsaved) = SaverWaker::new();
-        let sinks = (publisher, (recorder, saver));
+        let sinks = ((lists.clone(), publisher), (recorder, saver));
         let (store, store_thread) = PodStore::spawn(&store_config, snapshots, meter, sinks)
             .map_err(AppError::start("the store thread"))?;
 
@@ -66,6 +71,7 @@ impl Pipeline {
         Ok(Self {
             store,
             hub,
+            lists,
             timeline,
             kernel,
             sources,

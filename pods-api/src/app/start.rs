@@ -159,7 +159,7 @@ impl StartedParts {
     ) -> Result<Self, AppError> {
         let Prepared { node, addresses, ebpf, programs, shares, resources } = prepared;
         let objects = ObjectTasks::new(&node, &addresses);
-        let pipeline = Pipeline::start(config, node, programs, config.limits.bytes)?;
+        let pipeline = Pipeline::start(config, node, programs, &shares)?;
         let clients = ClientServer::start(config, shares, resources, &pipeline, addresses).await?;
 
         // The view refers to the service and to the stage, so their references to it are weak.

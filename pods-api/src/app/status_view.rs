@@ -254,7 +254,7 @@ impl StatusView {
         }
         metrics::refusals(scrape, &self.service.refusals)?;
         let closed_at_once = self.reactor.status().workers.iter().map(|worker| worker.counters.refused).sum();
-        metrics::shares(scrape, &self.service.shares, closed_at_once)?;
+        metrics::shares(scrape, &self.service, closed_at_once)?;
         metrics::watch(scrape, &self.service.hub)
     }
 

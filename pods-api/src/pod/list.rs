@@ -1,55 +1,63 @@
 //! Assembles an answer to ListPods from the chunks of a snapshot. Runs on the workers.
 //!
 //! The answer is one gRPC message, which begins with its length. So all pods must be encoded before the first
-//! byte is sent. If the [`CacheBudget`] has no room for them, each call with a wide mask would need almost
-//! one more copy of all pods. Such a call keeps only the length of each chunk, and encodes the chunk again
-//! when the client is ready for it.
+//! byte is sent. A short answer keeps these bytes. A long one keeps only its pods, and gets their bytes again
+//! when the client is ready for them, from the caches if it can. So a slow client holds no copy of all pods,
+//! and keeps no cache from being evicted.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::{Arc, Weak};
 
 use bytes::{Bytes, BytesMut};
 
+use super::chunk::Chunk;
+use super::listed::ListedRecord;
 use super::record::{MESSAGE_PREFIX_BYTES, Record, put_message_prefix};
 use crate::util::cache_budget::CacheBudget;
 use crate::wire::Mask;
 
-/// The parts of one gRPC message.
+/// One gRPC message.
 #[derive(Debug)]
 pub enum ListAnswer {
-    /// All parts are encoded.
+    /// All parts of a short message.
     Complete(Arc<[Bytes]>),
-    /// Some parts are encoded only when they are sent.
+    /// A long message.
     Deferred(Box<DeferredList>),
 }
 
-/// Returns the parts in their order, and encodes some of them only then.
+/// A message whose pods are encoded when they are sent.
 #[derive(Debug)]
 pub struct DeferredList {
-    parts: VecDeque<ListPart>,
-    mask: Mask,
-    unsent_bytes: usize,
+    /// The start of the message, with its length.
+    pub(crate) prefix: Bytes,
+    pub(crate) pieces: VecDeque<ListPiece>,
+    pub(crate) mask: Mask,
 }
 
+/// Neighbouring pods of a [`DeferredList`], of about the size of a chunk.
 #[derive(Debug)]
-enum ListPart {
-    Encoded(Bytes),
-    Deferred(Vec<Arc<Record>>),
+pub(crate) struct ListPiece {
+    pub(crate) records: Box<[ListedRecord]>,
+    /// The chunk with exactly these pods, for its caches. It is gone soon after one of them has changed.
+    chunk: Weak<Chunk>,
 }
 
 /// Collects the pods of a list in their order.
 pub(super) struct ListBuilder<'a> {
     pub(super) mask: &'a Mask,
-    /// The first one is kept free for the prefix of the message.
-    parts: Vec<ListPart>,
+    /// Incomplete if the list is long.
+    parts: Vec<Bytes>,
     message_bytes: usize,
+    /// A list with more bytes is long.
+    max_bytes: usize,
     /// Whether all parts are in the caches of their chunks.
     pub(super) is_cached: bool,
 }
 
 impl<'a> ListBuilder<'a> {
-    pub(super) fn new(mask: &'a Mask) -> Self {
-        Self { mask, parts: vec![ListPart::Encoded(Bytes::new())], message_bytes: 0, is_cached: true }
+    pub(super) fn new(mask: &'a Mask, max_bytes: usize) -> Self {
+        Self { mask, parts: Vec::new(), message_bytes: 0, max_bytes, is_cached: true }
     }
 
     pub(super) fn add_cached(&mut self, parts: impl IntoIterator<Item = Bytes>) {
@@ -59,7 +67,7 @@ impl<'a> ListBuilder<'a> {
     }
 
     /// Adds whole pods as slices of their records.
-    pub(super) fn add_records(&mut self, records: &[Arc<Record>]) {
+    pub(super) fn add_records(&mut self, records: &[impl Deref<Target = Record>]) {
         self.is_cached = false;
         for record in records {
             self.add_encoded(record.get_message().slice_ref(record.list_element()));
@@ -67,9 +75,10 @@ impl<'a> ListBuilder<'a> {
     }
 
     /// Encodes pods for this call alone. The copy has room in the budget until the client has read it.
-    pub(super) fn add_copy(&mut self, records: &[Arc<Record>]) {
-        if records.is_empty() {
-            return;
+    pub(super) fn add_copy(&mut self, records: &[impl Deref<Target = Record>]) {
+        let needs_only_length = self.is_long() && self.mask.is_all();
+        if needs_only_length {
+            return self.add_records(records);
         }
         self.is_cached = false;
         let body = encode(records, self.mask);
@@ -80,45 +89,62 @@ impl<'a> ListBuilder<'a> {
     }
 
     /// Adds pods whose encoding, `body`, has found no room in the budget.
-    pub(super) fn add_without_room(&mut self, records: &[Arc<Record>], body: Vec<u8>) {
+    pub(super) fn add_without_room(&mut self, records: &[impl Deref<Target = Record>], body: Vec<u8>) {
         if self.mask.is_all() {
             return self.add_records(records);
         }
         self.is_cached = false;
-
-        // The caller's share counts the bytes of the answer. With a narrow mask, a client that does not read
-        // could keep far more in old records.
-        let record_bytes: usize = records.iter().map(|record| record.held_bytes()).sum();
-        let is_narrow = body.len() < record_bytes / 2;
-        if is_narrow {
-            return self.add_encoded(body.into_boxed_slice().into());
-        }
-        self.message_bytes += body.len();
-        self.parts.push(ListPart::Deferred(records.to_vec()));
+        self.add_encoded(body.into_boxed_slice().into());
     }
 
     fn add_encoded(&mut self, part: Bytes) {
-        if !part.is_empty() {
-            self.message_bytes += part.len();
-            self.parts.push(ListPart::Encoded(part));
+        self.message_bytes += part.len();
+        if !part.is_empty() && !self.is_long() {
+            self.parts.push(part);
         }
     }
 
-    pub(super) fn finish(mut self) -> ListAnswer {
+    fn is_long(&self) -> bool {
+        self.message_bytes > self.max_bytes
+    }
+
+    /// Returns the answer. If it is long, it consists of `pieces`, which must have the pods that were added.
+    pub(super) fn finish(self, pieces: impl Iterator<Item = ListPiece>) -> ListAnswer {
         let mut prefix = BytesMut::with_capacity(MESSAGE_PREFIX_BYTES);
         put_message_prefix(&mut prefix, self.message_bytes);
-        self.parts[0] = ListPart::Encoded(prefix.freeze());
+        let prefix = prefix.freeze();
 
-        let is_complete = self.parts.iter().all(|part| matches!(part, ListPart::Encoded(_)));
-        if is_complete {
-            return ListAnswer::Complete(self.parts.into_iter().map(|part| part.encode(self.mask)).collect());
+        if self.is_long() {
+            let list = DeferredList { prefix, pieces: pieces.collect(), mask: self.mask.clone() };
+            return ListAnswer::Deferred(Box::new(list));
         }
-        let unsent_bytes = MESSAGE_PREFIX_BYTES + self.message_bytes;
-        ListAnswer::Deferred(Box::new(DeferredList {
-            parts: self.parts.into(),
-            mask: self.mask.clone(),
-            unsent_bytes,
-        }))
+        ListAnswer::Complete(std::iter::once(prefix).chain(self.parts).collect())
+    }
+}
+
+impl ListPiece {
+    /// A piece that uses no cache.
+    pub(super) fn of_records(records: &[Arc<Record>]) -> Self {
+        Self { records: records.iter().map(ListedRecord::new).collect(), chunk: Weak::new() }
+    }
+
+    pub(super) fn of_chunk(chunk: &Arc<Chunk>) -> Self {
+        Self { chunk: Arc::downgrade(chunk), ..Self::of_records(chunk.records()) }
+    }
+
+    /// Returns the pods as parts of the message, and how many bytes of pods it had to read for that.
+    pub(crate) fn into_parts(self, mask: &Mask) -> (Vec<Bytes>, usize) {
+        let mut list = ListBuilder::new(mask, usize::MAX);
+        match self.chunk.upgrade() {
+            Some(chunk) => chunk.add_to(&mut list),
+            None if mask.is_all() => list.add_records(&self.records),
+            None => list.add_copy(&self.records),
+        }
+
+        let has_read_pods = !list.is_cached && !mask.is_all();
+        let read_bytes =
+            if has_read_pods { self.records.iter().map(|pod| pod.held_bytes()).sum() } else { 0 };
+        (list.parts, read_bytes)
     }
 }
 
@@ -128,39 +154,17 @@ impl ListAnswer {
     pub(crate) fn into_parts(self) -> Arc<[Bytes]> {
         match self {
             Self::Complete(parts) => parts,
-            Self::Deferred(list) => list.collect(),
-        }
-    }
-}
-
-impl DeferredList {
-    /// The length of the parts that have not been returned.
-    pub(crate) fn unsent_bytes(&self) -> usize {
-        self.unsent_bytes
-    }
-}
-
-impl Iterator for DeferredList {
-    type Item = Bytes;
-
-    fn next(&mut self) -> Option<Bytes> {
-        let part = self.parts.pop_front()?.encode(&self.mask);
-        self.unsent_bytes -= part.len();
-        Some(part)
-    }
-}
-
-impl ListPart {
-    fn encode(self, mask: &Mask) -> Bytes {
-        match self {
-            Self::Encoded(part) => part,
-            Self::Deferred(records) => encode(&records, mask).into(),
+            Self::Deferred(list) => {
+                let DeferredList { prefix, pieces, mask } = *list;
+                let pods = pieces.into_iter().flat_map(|piece| piece.into_parts(&mask).0);
+                std::iter::once(prefix).chain(pods).collect()
+            }
         }
     }
 }
 
 /// Encodes pods with the fields in `mask`, as elements of a ListPodsResponse.
-pub(super) fn encode(records: &[Arc<Record>], mask: &Mask) -> Vec<u8> {
+pub(super) fn encode(records: &[impl Deref<Target = Record>], mask: &Mask) -> Vec<u8> {
     let mut body = Vec::new();
     for record in records {
         record.append_list_element(mask, &mut body);

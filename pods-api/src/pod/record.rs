@@ -20,9 +20,10 @@ use std::sync::{Arc, OnceLock};
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::byte_meter::{ByteMeter, Charge};
+use super::byte_meter::ByteMeter;
 use super::container::{ContainerRef, containers_of};
 use super::id::{Namespace, PodName, PodUid, Revision};
+use super::listed::BufferUse;
 use super::selector::Selector;
 use super::update::SourcePod;
 use crate::wire::splice::encode_identity;
@@ -58,10 +59,10 @@ pub struct Record {
     owner: BufferOwner,
 }
 
-/// The record that counts a buffer in the meter. An `Arc<Charge>` would cost every change one more
+/// The record that counts a buffer in the meter. An `Arc<BufferUse>` would cost every change one more
 /// allocation.
 enum BufferOwner {
-    This { _charge: Charge },
+    This(BufferUse),
     Earlier(Arc<Record>),
 }
 
@@ -118,7 +119,7 @@ impl Record {
             get_at: small(2 * heads.event_bytes),
             pod_at: small(heads.total_bytes),
             // The meter counts the buffer's bytes until this record is dropped.
-            owner: BufferOwner::This { _charge: meter.charge(buffer.len()) },
+            owner: BufferOwner::This(BufferUse::new(meter.charge(buffer.len()))),
             buffer,
         })
     }
@@ -129,7 +130,7 @@ impl Record {
         // Only the record that created the buffer counts it in the meter of memory. The copy keeps that
         // record alive, so the buffer is counted once, for as long as it is used.
         let owner = match &self.owner {
-            BufferOwner::This { .. } => self,
+            BufferOwner::This(_) => self,
             BufferOwner::Earlier(owner) => owner,
         };
         Self {
@@ -289,6 +290,18 @@ impl Record {
     /// The size of this record's buffer.
     pub fn held_bytes(&self) -> usize {
         self.buffer.len()
+    }
+
+    /// Records that the store has replaced or deleted this state of the pod.
+    pub(crate) fn mark_outdated(&self) {
+        self.buffer_use().mark_outdated();
+    }
+
+    pub(super) fn buffer_use(&self) -> &BufferUse {
+        match &self.owner {
+            BufferOwner::This(buffer) => buffer,
+            BufferOwner::Earlier(owner) => owner.buffer_use(),
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::chunk::{self, Chunk};
 use super::chunk_pages::{PageLayout, PagedPods};
 use super::id::{ContainerId, Namespace, PodName, PodUid, Revision};
-use super::list::{ListAnswer, ListBuilder};
+use super::list::{ListAnswer, ListBuilder, ListPiece};
 use super::mask_cache::MaskCache;
 use super::record::Record;
 use super::selector::Selector;
@@ -124,8 +124,8 @@ impl Snapshot {
 
     /// The answer to ListPods with all pods and the fields in `mask`, as the parts of one gRPC message. The
     /// first caller encodes it, and all others share it. After a change, only the chunk with the changed pod
-    /// is encoded again. Leaves parts for later if the budget of the caches has no room.
-    pub fn list(&self, mask: &Mask) -> ListAnswer {
+    /// is encoded again. An answer of more than `max_bytes` is deferred.
+    pub fn list(&self, mask: &Mask, max_bytes: usize) -> ListAnswer {
         if let Some(parts) = self.lists.get(mask) {
             return ListAnswer::Complete(parts);
         }
@@ -134,7 +134,7 @@ impl Snapshot {
         // costs less than new pages, which a client that lists rarely would never use again.
         let is_first_after_pause =
             mask.is_all() && self.table.chunks().all(|chunk| chunk.list_use().is_idle());
-        let mut list = ListBuilder::new(mask);
+        let mut list = ListBuilder::new(mask, max_bytes);
         for chunk in self.table.chunks() {
             if is_first_after_pause {
                 chunk.list_use().record_use();
@@ -145,7 +145,14 @@ impl Snapshot {
         }
 
         let is_cached = list.is_cached;
-        let answer = list.finish();
+        let piece = |chunk: &Arc<Chunk>| {
+            if is_first_after_pause {
+                ListPiece::of_records(chunk.records())
+            } else {
+                ListPiece::of_chunk(chunk)
+            }
+        };
+        let answer = list.finish(self.table.chunks().map(piece));
         if is_cached && let ListAnswer::Complete(parts) = &answer {
             self.lists.insert(mask, parts.clone());
         }
@@ -153,21 +160,14 @@ impl Snapshot {
     }
 
     /// Like [`Snapshot::list`], with the selected pods only. Encoded for each caller.
-    pub(crate) fn selected_list(&self, selector: &Selector, mask: &Mask) -> ListAnswer {
-        let mut list = ListBuilder::new(mask);
-        let mut selected = Vec::new();
-        let mut selected_bytes = 0;
-        for record in self.iter().filter(|record| record.is_selected_by(selector)) {
-            selected.push(record.clone());
-            selected_bytes += record.held_bytes();
-            if selected_bytes >= chunk::MAX_BYTES {
-                list.add_copy(&selected);
-                selected.clear();
-                selected_bytes = 0;
-            }
+    pub(crate) fn selected_list(&self, selector: &Selector, mask: &Mask, max_bytes: usize) -> ListAnswer {
+        let selected: Vec<_> =
+            self.iter().filter(|record| record.is_selected_by(selector)).cloned().collect();
+        let mut list = ListBuilder::new(mask, max_bytes);
+        for records in in_pieces(&selected) {
+            list.add_copy(records);
         }
-        list.add_copy(&selected);
-        list.finish()
+        list.finish(in_pieces(&selected).map(ListPiece::of_records))
     }
 
     /// Evicts the encoded lists and the pages that have become idle, or exceed their budget.
@@ -192,6 +192,19 @@ impl Snapshot {
     pub(crate) fn held_bytes(&self) -> usize {
         self.table.held_bytes() + self.tombstones.held_bytes()
     }
+}
+
+/// Splits pods into pieces of about the size of a chunk.
+fn in_pieces(records: &[Arc<Record>]) -> impl Iterator<Item = &[Arc<Record>]> {
+    let mut bytes = 0;
+    records.split_inclusive(move |record| {
+        bytes += record.held_bytes();
+        let is_full = bytes >= chunk::MAX_BYTES;
+        if is_full {
+            bytes = 0;
+        }
+        is_full
+    })
 }
 
 /// Returns the pods of a snapshot in UID order, and keeps the snapshot. The initial sync of a watch uses one,
@@ -300,30 +313,33 @@ mod tests {
     fn list_is_every_pod_in_uid_order_in_few_parts() {
         // 3 MB in chunks of 128 to 256 kB.
         let snapshot = snapshot(500, 6_000);
-        let [first, list] = [(); 2].map(|()| snapshot.list(&Mask::All).into_parts());
+        let [first, list] = [(); 2].map(|()| snapshot.list(&Mask::All, usize::MAX).into_parts());
         assert!(first.concat() == list.concat());
         assert!(list.len() < 30, "{}", list.len());
         let response: ListPodsResponse = decode_message(&list.concat());
         let pods: Vec<_> = snapshot.iter().map(|record| record.pod()).collect();
         assert_eq!(response.pods, pods);
-        assert!(Arc::ptr_eq(&list, &snapshot.list(&Mask::All).into_parts()), "the next caller gets no copy");
+        assert!(
+            Arc::ptr_eq(&list, &snapshot.list(&Mask::All, usize::MAX).into_parts()),
+            "the next caller gets no copy"
+        );
     }
 
     #[test]
     fn pages_stay_while_clients_list_and_are_evicted_afterwards() {
         let snapshot = snapshot(10, 6_000);
-        assert_eq!(snapshot.list(&Mask::All).into_parts().len(), 11, "one list writes no pages");
-        let first = snapshot.list(&Mask::All).into_parts();
+        assert_eq!(snapshot.list(&Mask::All, usize::MAX).into_parts().len(), 11, "one list writes no pages");
+        let first = snapshot.list(&Mask::All, usize::MAX).into_parts();
         for _ in 0..3 {
             (1..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
-            assert!(Arc::ptr_eq(&first, &snapshot.list(&Mask::All).into_parts()));
+            assert!(Arc::ptr_eq(&first, &snapshot.list(&Mask::All, usize::MAX).into_parts()));
         }
-        let mut of_chunk = ListBuilder::new(&Mask::All);
+        let mut of_chunk = ListBuilder::new(&Mask::All, usize::MAX);
         snapshot.table.chunks().next().unwrap().add_to(&mut of_chunk);
-        assert_eq!(of_chunk.finish().into_parts()[1].as_ptr(), first[1].as_ptr());
+        assert_eq!(of_chunk.finish(std::iter::empty()).into_parts()[1].as_ptr(), first[1].as_ptr());
         (0..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
-        assert_eq!(snapshot.list(&Mask::All).into_parts().len(), 11);
-        assert_ne!(snapshot.list(&Mask::All).into_parts()[1].as_ptr(), first[1].as_ptr());
+        assert_eq!(snapshot.list(&Mask::All, usize::MAX).into_parts().len(), 11);
+        assert_ne!(snapshot.list(&Mask::All, usize::MAX).into_parts()[1].as_ptr(), first[1].as_ptr());
     }
 
     #[test]
@@ -359,14 +375,15 @@ mod tests {
         for mask in [Mask::All, Mask::parse("metadata,spec").unwrap(), Mask::parse("metadata.name").unwrap()]
         {
             budget.set_limit(usize::MAX);
-            let expected = snapshot(300, 6_000).list(&mask).into_parts().concat();
+            let expected = snapshot(300, 6_000).list(&mask, usize::MAX).into_parts().concat();
             for limit in [0, 2_000, 700_000] {
                 budget.set_limit(limit);
                 let snapshot = snapshot(300, 6_000);
                 for _ in 0..3 {
-                    assert!(snapshot.list(&mask).into_parts().concat() == expected, "{limit}");
+                    assert!(snapshot.list(&mask, usize::MAX).into_parts().concat() == expected, "{limit}");
                     assert!(
-                        snapshot.selected_list(&everything, &mask).into_parts().concat() == expected,
+                        snapshot.selected_list(&everything, &mask, usize::MAX).into_parts().concat()
+                            == expected,
                         "{limit}"
                     );
                     assert!(budget.used_bytes() <= limit);
@@ -381,18 +398,28 @@ mod tests {
     }
 
     #[test]
-    fn only_a_wide_list_without_room_is_deferred() {
-        let snapshot = snapshot(300, 6_000);
-        let is_deferred =
-            |mask: &str| matches!(snapshot.list(&Mask::parse(mask).unwrap()), ListAnswer::Deferred(_));
-        assert!(!is_deferred("metadata,spec,status.phase"));
-        CacheBudget::of_process().set_limit(0);
-        assert_eq!(["metadata,spec", "metadata.name"].map(is_deferred), [true, false]);
+    fn long_list_is_the_same_and_keeps_no_copy_after_its_snapshot() {
+        let budget = CacheBudget::of_process();
+        for mask in [Mask::All, Mask::parse("metadata,spec").unwrap(), Mask::parse("metadata.name").unwrap()]
+        {
+            let expected = snapshot(300, 6_000).list(&mask, usize::MAX).into_parts().concat();
+            let snapshot = snapshot(300, 6_000);
+            let long = || snapshot.list(&mask, 1_000);
+            let lists = [long(), long(), snapshot.selected_list(&Selector::default(), &mask, 1_000)];
+            assert!(long().into_parts().concat() == expected);
+
+            drop(snapshot);
+            assert_eq!(budget.used_bytes(), 0);
+            for list in lists {
+                assert!(matches!(list, ListAnswer::Deferred(_)));
+                assert!(list.into_parts().concat() == expected);
+            }
+        }
     }
 
     #[test]
     fn empty_list_is_an_empty_message() {
-        let list = Snapshot::default().list(&Mask::All).into_parts();
+        let list = Snapshot::default().list(&Mask::All, usize::MAX).into_parts();
         assert_eq!(list.concat(), [0; 5]);
     }
 

@@ -202,9 +202,9 @@ mod tests {
         let chunks: Vec<_> = table.chunks().collect();
         for chunk in &chunks {
             let bytes: usize = chunk.records().iter().map(|record| record.list_element().len()).sum();
-            let mut list = ListBuilder::new(&Mask::All);
+            let mut list = ListBuilder::new(&Mask::All, usize::MAX);
             chunk.add_to(&mut list);
-            assert_eq!(list.finish().into_parts()[1..].concat().len(), bytes);
+            assert_eq!(list.finish(std::iter::empty()).into_parts()[1..].concat().len(), bytes);
             assert!(chunk.records().len() <= MAX_PODS);
             assert!(bytes <= MAX_BYTES || chunk.records().len() == 1);
             assert!(!chunk.is_empty() || chunks.len() == 1);

@@ -26,7 +26,7 @@ use crate::pod::{
     ArcCell, ByteMeter, Now, PodStore, PodUid, Revision, SourceId, SourcePod, StoreConfig, StoreWriter,
     Update,
 };
-use crate::service::{RefusalLog, Service};
+use crate::service::{OpenLists, RefusalLog, Service};
 use crate::watch::Hub;
 use crate::wire::{encode_pod, parse_json};
 
@@ -77,6 +77,7 @@ impl AgentProxy {
         let service = Arc::new(Service {
             store,
             hub,
+            lists: OpenLists::new(ByteMeter::default(), &shares),
             policy,
             identify: Arc::new(NoProcesses),
             locate: Arc::new(NoProcesses),

@@ -1,11 +1,13 @@
 //! Admits calls: checks the caller's share, its permissions, its rate limit, and whether the server is ready.
 
+use std::fmt::Display;
 use std::os::fd::BorrowedFd;
 use std::sync::{Arc, OnceLock, Weak};
 
 use super::caller::{Caller, is_same_program};
 use super::connection_share::ConnectionShare;
 use super::denial::Denial;
+use super::open_lists::OpenLists;
 use super::reader::PodReader;
 use super::refusal::Refusal;
 use super::refusal_log::{RefusalLog, RefusalReason};
@@ -21,6 +23,8 @@ pub struct Service {
     pub store: PodStore,
     /// The open watches.
     pub hub: Hub,
+    /// The lists that are being sent.
+    pub lists: OpenLists,
     /// Who may call, and what they may see.
     pub policy: Policy,
     /// Finds the pod in which a caller runs.
@@ -133,12 +137,14 @@ impl Service {
         }
     }
 
-    /// Checks whether a connection may use more of its caller's share.
+    /// Checks whether a connection may use more of its caller's share. Slow lists end if the calls so far have
+    /// left them too little memory.
     ///
     /// # Errors
     /// The caller, or all callers together, have reached a limit. If it is that of connections without an
     /// access rule, the error says why no rule admits the caller.
     pub fn check_share(&self, caller: &Caller, connection: &ConnectionShare) -> Result<(), Refusal> {
+        self.lists.enforce_limit();
         let Err(exhausted) = connection.check() else { return Ok(()) };
         if exhausted.resource == Resource::UnadmittedConnections {
             self.grant(caller)?;
@@ -162,6 +168,11 @@ impl Service {
             self.refusals.log(&caller.peer, &self.store, "call refused by a limit", &refusal);
         }
         refusal
+    }
+
+    /// Logs that the server has ended a list before its last pod.
+    pub(crate) fn log_broken_list(&self, peer: &Peer, reason: &dyn Display) {
+        self.refusals.log(peer, &self.store, "a list of pods broke off", reason);
     }
 
     /// Counts and logs a call that a limit refuses.

@@ -180,12 +180,12 @@ impl VisiblePods<'_> {
         record.ok_or_else(|| Refusal::NotFound(format!("pod with UID {uid} not found")))
     }
 
-    /// Returns the selected pods, sorted by UID, as the parts of one gRPC message. Leaves parts for later if
-    /// the budget of the caches has no room.
-    pub(crate) fn list(&self, selection: &Selection, fields: &VisibleFields) -> ListAnswer {
+    /// Returns the selected pods, sorted by UID, as the parts of one gRPC message. An answer of more than
+    /// `max_bytes` is deferred.
+    pub(crate) fn list(&self, selection: &Selection, fields: &VisibleFields, max_bytes: usize) -> ListAnswer {
         match &selection.0 {
-            None => self.snapshot.list(fields),
-            Some(selector) => self.snapshot.selected_list(selector, fields),
+            None => self.snapshot.list(fields, max_bytes),
+            Some(selector) => self.snapshot.selected_list(selector, fields, max_bytes),
         }
     }
 }

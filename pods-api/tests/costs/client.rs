@@ -14,7 +14,7 @@ use pods_api::api::grpc::{GrpcConnection, GrpcServer};
 use pods_api::net::http2::hpack::Encoder;
 use pods_api::net::transport::{Accept as _, Outgoing, Protocol as _, WorkBudget};
 use pods_api::pod::{ArcCell, ByteMeter, PodStore, SourceId, SourcePod, StoreConfig, Update};
-use pods_api::service::{RefusalLog, Service};
+use pods_api::service::{OpenLists, RefusalLog, Service};
 use pods_api::watch::Hub;
 use pods_api_proto::k8s::io::api::core::v1::{Container, EnvVar, Pod, PodSpec};
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -71,19 +71,23 @@ impl Client {
         let _ = pods_api::wire::Mask::identity();
         let (snapshots, meter) = (Arc::new(ArcCell::default()), ByteMeter::default());
         let (hub, publisher) = Hub::new(snapshots.clone(), meter.clone(), usize::MAX);
-        let (store, thread) = PodStore::spawn(&StoreConfig::default(), snapshots, meter, publisher).unwrap();
-        // The thread runs until the process ends.
-        std::mem::forget(thread);
         let unlimited = NonZeroU32::new(1_000_000_000).unwrap();
         let rates = RateConfig { per_second: unlimited, burst: unlimited, ..RateConfig::default() };
+        let shares = Shares::new(ResourceLimits::default(), rates);
+        let lists = OpenLists::new(meter.clone(), &shares);
+        let sinks = (lists.clone(), publisher);
+        let (store, thread) = PodStore::spawn(&StoreConfig::default(), snapshots, meter, sinks).unwrap();
+        // The thread runs until the process ends.
+        std::mem::forget(thread);
         let service = Service {
             store: store.clone(),
             hub,
+            lists,
             policy: Policy::for_root_and(rustix::process::geteuid().as_raw()),
             identify: Arc::new(NoProcesses),
             has_sandboxes: false,
             locate: Arc::new(NoProcesses),
-            shares: Shares::new(ResourceLimits::default(), rates),
+            shares,
             refusals: RefusalLog::default(),
             watch_buffer: 1024,
             reporter: std::sync::OnceLock::new(),

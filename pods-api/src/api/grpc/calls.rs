@@ -1,7 +1,7 @@
 //! The open calls of one connection.
 //!
-//! ListPods, GetPod and most lookups are answered as soon as their request is complete, unless a list has
-//! found no room in the caches. Watches and tower calls stay open, and send messages when there are new ones.
+//! ListPods, GetPod and most lookups are answered as soon as their request is complete, unless a list is
+//! long. Watches and tower calls stay open, and send messages when there are new ones.
 //! A *tower call* is a call of a tower service: health, reflection or podsapi.v1. All work uses the caller's
 //! budget. If the client has reset a stream, nothing is sent on it, and the stream's `Reset` event ends the
 //! call.
@@ -54,7 +54,7 @@ pub(super) struct Calls {
     deadlines: Deadlines,
     /// The number of open watches, deferred lists and tower calls.
     streaming_calls: usize,
-    /// The memory that unfinished requests, deferred lists and tower calls can need.
+    /// The memory that unfinished requests and tower calls can need.
     request_bytes: usize,
     /// The streams of calls that may have something to send, each once. Can contain calls that have ended.
     ready: ShortQueue<StreamId>,
@@ -152,7 +152,7 @@ impl Calls {
         self.deadlines.next()
     }
 
-    /// The memory that unfinished requests, deferred lists and tower calls can need.
+    /// The memory that unfinished requests and tower calls can need.
     pub(super) fn request_bytes(&self) -> usize {
         self.request_bytes
     }
@@ -233,12 +233,7 @@ impl Calls {
         let Some(call) = self.open.get_mut(stream) else { return };
         let end = match &mut call.state {
             CallState::Request(_) => return,
-            CallState::List(list) => {
-                self.request_bytes -= list.parts.unsent_bytes();
-                let end = list.pump(http2, stream, budget);
-                self.request_bytes += list.parts.unsent_bytes();
-                end
-            }
+            CallState::List(list) => list.pump(http2, stream, budget),
             CallState::Watch(watch) => watch.pump(http2, budget),
             CallState::Containers(watcher) => node_watches::pump(&mut **watcher, http2, stream, budget),
             CallState::Metadata(watcher) => node_watches::pump(&mut **watcher, http2, stream, budget),
@@ -248,7 +243,9 @@ impl Calls {
             PumpEnd::Idle => {}
             PumpEnd::BudgetSpent => call.enqueue(stream, &mut self.ready),
             PumpEnd::Closed(status) => {
-                if status.code == Code::ResourceExhausted {
+                // A list was logged when the server dropped its pods.
+                let is_watch = !matches!(call.state, CallState::List(_));
+                if is_watch && status.code == Code::ResourceExhausted {
                     self.log_slow_watch();
                 }
                 self.remove(stream, status.code);

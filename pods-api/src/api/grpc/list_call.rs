@@ -1,8 +1,8 @@
-//! A call of ListPods whose answer is encoded at the pace of the client, because the caches have no room for
-//! it.
+//! A call of ListPods whose answer is too long to queue as a whole. It is sent at the pace of the client.
 //!
 //! Owned by the connection, on the worker thread.
 
+use std::collections::VecDeque;
 use std::time::Instant;
 
 use tonic::Code;
@@ -13,29 +13,37 @@ use super::status::Status;
 use super::watches::{PumpEnd, QUEUE_LOW_WATER};
 use crate::net::http2::{Connection, StreamId};
 use crate::net::transport::WorkBudget;
-use crate::pod::DeferredList;
+use crate::pod::ListPiece;
+use crate::service::OpenList;
+use crate::wire::Mask;
 
 pub(super) struct ListCall {
     pub(super) api: Api,
     pub(super) received_at: Instant,
-    pub(super) parts: Box<DeferredList>,
+    pub(super) pieces: OpenList<ListPiece>,
+    pub(super) mask: Mask,
 }
 
 impl ListCall {
-    /// Queues the next parts, until enough data waits for the client to read.
-    pub(super) fn pump(
-        &mut self,
-        http2: &mut Connection,
-        stream: StreamId,
-        budget: &mut WorkBudget,
-    ) -> PumpEnd {
+    /// Queues the next pieces, until enough data waits for the client to read.
+    pub(super) fn pump(&self, http2: &mut Connection, stream: StreamId, budget: &mut WorkBudget) -> PumpEnd {
         while http2.queued(stream) < QUEUE_LOW_WATER {
             if budget.is_spent() {
                 return PumpEnd::BudgetSpent;
             }
-            let Some(part) = self.parts.next() else { return PumpEnd::Closed(Status::new(Code::Ok, "")) };
-            budget.spend(part.len());
-            response::send_data(http2, stream, part);
+            let piece = match self.pieces.read(VecDeque::pop_front) {
+                Ok(Some(piece)) => piece,
+                Ok(None) => return PumpEnd::Closed(Status::new(Code::Ok, "")),
+                Err(ended) => {
+                    return PumpEnd::Closed(Status::new(Code::ResourceExhausted, ended.to_string()));
+                }
+            };
+
+            let (parts, read_bytes) = piece.into_parts(&self.mask);
+            budget.spend(read_bytes);
+            for part in parts {
+                response::send_data(http2, stream, part);
+            }
         }
         PumpEnd::Idle
     }

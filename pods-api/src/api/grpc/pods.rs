@@ -22,16 +22,17 @@ pub(super) struct PodsResponse {
     pub(super) parts: smallvec::SmallVec<[Bytes; 4]>,
 }
 
-/// Answers ListPods. Also returns the revision of the pods.
+/// Answers ListPods. Also returns the revision of the pods. An answer of more than `max_bytes` is deferred.
 pub(super) fn list(
     reader: PodReader<'_>,
     metadata: &Metadata,
     last_mask: &mut LastMask,
+    max_bytes: usize,
 ) -> Result<(Revision, ListAnswer), Status> {
     let fields = metadata.fields(reader, last_mask)?;
     let selection = metadata.selection(reader)?;
     let pods = reader.pods();
-    Ok((pods.revision(), pods.list(&selection, &fields)))
+    Ok((pods.revision(), pods.list(&selection, &fields, max_bytes)))
 }
 
 /// Answers GetPod. An invalid mask fails the call whether or not the pod exists.

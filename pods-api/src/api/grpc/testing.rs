@@ -26,7 +26,7 @@ use crate::net::http2::testing::{
 use crate::net::transport::{Outgoing, Protocol as _, WorkBudget};
 use crate::pod::testing::PodSketch;
 use crate::pod::{ArcCell, ByteMeter, Now, PodStore, SourceId, StoreConfig, StoreWriter, Update};
-use crate::service::{RefusalLog, Service};
+use crate::service::{OpenLists, RefusalLog, Service};
 use crate::watch::{Hub, Publisher};
 
 /// After so many changes, [`play`] creates a new server. The history evicts changes from 4,096 on, and frees
@@ -40,7 +40,7 @@ pub(crate) const PODS: usize = 3;
 #[derive(Debug)]
 pub struct Node {
     server: Arc<GrpcServer>,
-    writer: StoreWriter<Publisher>,
+    writer: StoreWriter<(OpenLists, Publisher)>,
     meter: ByteMeter,
     runtime: tokio::runtime::Runtime,
     version: u64,
@@ -86,11 +86,17 @@ impl Node {
         let snapshots = Arc::new(ArcCell::default());
         let meter = ByteMeter::default();
         let (hub, publisher) = Hub::new(snapshots.clone(), meter.clone(), usize::MAX);
-        let (store, writer, _) =
-            PodStore::without_thread(&StoreConfig::default(), snapshots, meter.clone(), publisher);
+        let lists = OpenLists::new(meter.clone(), &shares);
+        let (store, writer, _) = PodStore::without_thread(
+            &StoreConfig::default(),
+            snapshots,
+            meter.clone(),
+            (lists.clone(), publisher),
+        );
         let service = Service {
             store,
             hub,
+            lists,
             policy,
             identify: Arc::new(NoProcesses),
             locate: Arc::new(NoProcesses),
@@ -111,7 +117,7 @@ impl Node {
 
     /// Checks that the server uses no resources for calls.
     pub(crate) fn assert_unused(&self) {
-        let Service { store, hub, shares, .. } = self.service();
+        let Service { hub, shares, .. } = self.service();
         for resource in [
             Resource::Watches,
             Resource::Masks,
@@ -122,8 +128,14 @@ impl Node {
             assert_eq!(shares.held(resource), 0, "{resource:?}");
         }
         assert_eq!((hub.watcher_count(), hub.view_count()), (0, 0));
+        assert_eq!(self.old_pod_bytes(), 0, "bytes of old pods are kept");
+    }
+
+    /// The memory of old pods and of events that only clients keep.
+    pub(crate) fn old_pod_bytes(&self) -> u64 {
+        let Service { store, hub, lists, .. } = self.service();
         let kept = store.load().held_bytes() as u64 + hub.stats().history_bytes();
-        assert_eq!(self.meter.bytes() as u64, kept, "bytes of old pods are kept");
+        ((self.meter.bytes() + lists.outdated_bytes()) as u64).abs_diff(kept)
     }
 
     pub(crate) fn counters(&self) -> &RequestCounters {

@@ -204,9 +204,13 @@ impl KubernetesApi {
         let peer = caller.peer.clone();
         let report = move |reason: BrokenList| {
             requests.count_broken_list();
-            service.refusals.log(&peer, &service.store, "a list of pods broke off", &reason);
+            service.log_broken_list(&peer, &reason);
         };
-        ListClient { share: caller.share.clone(), report: Box::new(report) }
+        ListClient {
+            lists: self.service.lists.clone(),
+            share: caller.share.clone(),
+            report: Arc::new(report),
+        }
     }
 
     /// Opens a watch, and returns the body that streams its events. Fails if the caller has too many watches.

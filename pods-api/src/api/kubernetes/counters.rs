@@ -55,7 +55,7 @@ impl RequestKind {
 pub struct KubernetesRequestCounters {
     /// Locked by the http thread for each request, and by a scrape.
     answered: Mutex<BTreeMap<(RequestKind, u16), u64>>,
-    /// The http thread counts, and a scrape reads. No other memory depends on it.
+    /// The thread that ends a list counts, and a scrape reads. No other memory depends on it.
     broken_lists: AtomicU64,
     durations: [DurationHistogram; RequestKind::ALL.len()],
     /// The time until the API server begins to answer. The rest, such as a log, may never end.

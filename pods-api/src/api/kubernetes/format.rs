@@ -1,5 +1,7 @@
 //! Writes pods in the form that a client has asked for: whole, as metadata only, or as rows of a table.
 
+use std::borrow::Borrow;
+
 use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
@@ -44,15 +46,15 @@ impl PodFormat {
     }
 
     /// The bytes before the items of a list. Only protobuf needs `items`, for their length.
-    pub(crate) fn list_start<'a>(
+    pub(crate) fn list_start(
         &self,
         revision: Revision,
-        items: impl Iterator<Item = &'a ServedPod>,
+        items: impl Iterator<Item = impl Borrow<ServedPod>>,
     ) -> Vec<u8> {
         let metadata = json!({"resourceVersion": revision.to_string()});
         let text = match self.form {
             Form::Protobuf => {
-                let items_bytes = items.map(|pod| self.protobuf_item_len(pod)).sum();
+                let items_bytes = items.map(|pod| self.protobuf_item_len(pod.borrow())).sum();
                 return protobuf::list_start(revision, items_bytes);
             }
             Form::Pod => format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{metadata},"items":["#),
@@ -278,7 +280,7 @@ mod tests {
     }
 
     fn list(format: &PodFormat) -> Value {
-        let mut text = format.list_start(Revision(9), std::iter::empty());
+        let mut text = format.list_start(Revision(9), std::iter::empty::<ServedPod>());
         format.put_item(&pod(), &mut text);
         text.extend_from_slice(b"]}");
         serde_json::from_slice(&text).unwrap()

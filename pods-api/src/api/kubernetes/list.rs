@@ -1,14 +1,12 @@
 //! The body of a list, in parts. Runs on the thread `http`.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use super::format::PodFormat;
 use super::mirrors::Mirrors;
 use super::served_pod::ServedPod;
 use super::timeline::{NotInHistory, PodTimeline};
-use super::unsent::{BrokenList, ListClient, PodQueue, UnsentPods};
+use super::unsent::{BrokenList, ListClient, PodQueue, UnsentPod, UnsentPods};
 use crate::pod::Revision;
 use crate::service::Selection;
 
@@ -58,10 +56,10 @@ impl PodList {
         let withheld = mirrors.map(|mirrors| mirrors.withheld(step, &steps)).unwrap_or_default();
         let is_listed =
             |pod: &ServedPod| selection.selects(&pod.record) && !withheld.contains(pod.record.uid());
-        let pods = step.iter().filter(|pod| is_listed(pod)).cloned().collect();
+        let pods = step.iter().filter(|pod| is_listed(pod));
 
         Ok(Self {
-            unsent: UnsentPods::new(timeline, revision, pods, client),
+            unsent: UnsentPods::new(pods, client),
             writer: ListWriter { revision, format, progress: ListProgress::Start, excess: Vec::new() },
         })
     }
@@ -73,7 +71,7 @@ impl ListWriter {
         let mut text = Vec::with_capacity(PART_BYTES + MAX_EXCESS_BYTES);
         text.append(&mut self.excess);
         if self.progress == ListProgress::Start {
-            text.extend(self.format.list_start(self.revision, pods.iter().map(Arc::as_ref)));
+            text.extend(self.format.list_start(self.revision, pods.iter().map(UnsentPod::served)));
             self.progress = ListProgress::FirstItem;
         }
 
@@ -83,7 +81,7 @@ impl ListWriter {
                 text.extend_from_slice(separator);
             }
             self.progress = ListProgress::LaterItems;
-            self.format.put_item(&pod, &mut text);
+            self.format.put_item(&pod.served(), &mut text);
             if text.len() >= PART_BYTES {
                 // A small excess waits for the next part. A large one makes this part longer.
                 if text.len() - PART_BYTES <= MAX_EXCESS_BYTES {

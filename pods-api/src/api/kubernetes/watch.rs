@@ -72,8 +72,8 @@ impl PodWatch {
         let newest = timeline.load().newest().clone();
         let (progress, revision) = match parameters.start {
             StartAt::AllPods { marks_end } => {
-                let pods = newest.iter().filter(|pod| selection.selects(&pod.record)).cloned().collect();
-                let unsent = UnsentPods::new(&timeline, newest.revision, pods, client);
+                let pods = newest.iter().filter(|pod| selection.selects(&pod.record));
+                let unsent = UnsentPods::new(pods, client);
                 (WatchProgress::InitialPods { unsent, marks_end }, newest.revision)
             }
             StartAt::Newest => (WatchProgress::Live, newest.revision),
@@ -173,13 +173,16 @@ impl PodWatch {
     /// Returns the event of the next initial pod. After the last one, makes the watch live, and returns the
     /// bookmark that marks their end if the client wants it. `None` if no initial event is left.
     fn take_initial_event(&mut self) -> Result<Option<Bytes>, NotInHistory> {
-        let WatchProgress::InitialPods { unsent, marks_end } = &self.progress else { return Ok(None) };
+        let WatchProgress::InitialPods { unsent, marks_end } = &mut self.progress else { return Ok(None) };
         let marks_end = *marks_end;
 
         let is_withheld =
             |pod: &ServedPod| self.filter.as_ref().is_some_and(|filter| filter.withholds(&pod.record));
-        let next = unsent.read(|pods| std::iter::from_fn(|| pods.pop_front()).find(|pod| !is_withheld(pod)));
-        // A list breaks off only after the timeline has evicted its revision.
+        let next = unsent.read(|pods| {
+            let mut served = std::iter::from_fn(|| Some(pods.pop_front()?.served()));
+            served.find(|pod| !is_withheld(pod))
+        });
+        // If the list has broken off, the client must list again, as after an expired revision.
         if let Some(pod) = next.map_err(|_| NotInHistory(self.revision))? {
             return Ok(Some(self.event(ChangeKind::Added, &pod)));
         }
@@ -248,6 +251,7 @@ mod tests {
     use super::*;
     use crate::access::{Peer, PeerKey, RateConfig, Resource, ResourceLimits, Shares};
     use crate::pod::{ArcCell, ByteMeter};
+    use crate::service::OpenLists;
     use crate::watch::Hub;
     use crate::wire::Mask;
 
@@ -268,7 +272,8 @@ mod tests {
         let format = PodFormat::new(Form::Pod);
         let notifier = WatchNotifier::new();
         let selection = Selection::everything();
-        let client = ListClient { share: crate::access::Share::alone(), report: Box::new(drop) };
+        let lists = OpenLists::new(ByteMeter::default(), &shares);
+        let client = ListClient { lists, share: crate::access::Share::alone(), report: Arc::new(drop) };
         let mut watch =
             PodWatch::new(timeline, notifier.subscribe(), parameters, selection, format, open, client);
         for _ in 0..2 {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::Scrape;
-use crate::access::{Resource, Scope, Shares};
+use crate::access::{Resource, Scope};
 use crate::api::grpc::{Api, Method, RequestCounters};
 use crate::api::kubernetes::KubernetesRequestCounters;
 use crate::proxy::{AgentProxy, AnswerPlace};
-use crate::service::{RefusalLog, RefusalReason};
+use crate::service::{RefusalLog, RefusalReason, Service};
 
 /// Requests by status code: the kubelet's metrics, and ours for podsapi.v1.
 pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> fmt::Result {
@@ -73,7 +73,7 @@ pub(crate) fn kubernetes_requests(
     )?;
     scrape.counter(
         "pods_api_kubernetes_broken_lists",
-        "Lists of the Kubernetes API that broke off, because the client read nothing or had used up its share of memory",
+        "Lists of the Kubernetes API that broke off, because the client read nothing or the list kept too many old pods",
         requests.broken_lists(),
     )?;
     let answered = requests.answered().into_iter().map(|((kind, code), count)| {
@@ -123,11 +123,16 @@ pub(crate) fn refusals(scrape: &mut Scrape<'_>, refusals: &RefusalLog) -> fmt::R
 
 /// The resources that callers use, and how often they reached a limit. `closed_at_once` is the number of
 /// connections that the transport has refused before any share could count them.
-pub(crate) fn shares(scrape: &mut Scrape<'_>, shares: &Shares, closed_at_once: u64) -> fmt::Result {
+pub(crate) fn shares(scrape: &mut Scrape<'_>, service: &Service, closed_at_once: u64) -> fmt::Result {
+    let Service { shares, lists, .. } = service;
+    let held = |resource| match resource {
+        Resource::Bytes => shares.held(resource) + lists.outdated_bytes(),
+        _ => shares.held(resource),
+    };
     scrape.gauges(
         "pods_api_held",
-        "Resources that callers use now; bytes are those of unfinished requests and unread responses, up to each caller's share",
-        Resource::ALL.map(|resource| ([("resource", resource.as_str())], shares.held(resource))),
+        "Resources that callers use now; bytes are those of unfinished requests and unread responses, up to each caller's share, and of the old pods that slow lists keep",
+        Resource::ALL.map(|resource| ([("resource", resource.as_str())], held(resource))),
     )?;
     scrape.counter(
         "pods_api_connections_refused",

@@ -29,7 +29,7 @@ use crate::pod::{
     ArcCell, ByteMeter, Now, PodFeed, PodStore, Revision, SourceId, SourcePod, StoreConfig, StoreWriter,
     Update,
 };
-use crate::service::{RefusalLog, Service};
+use crate::service::{OpenLists, RefusalLog, Service};
 use crate::testing::api_server::{SECOND, client, connect_with, connector, encoded, fake_api_server};
 use crate::util::connector::AnonymousConnector;
 use crate::watch::Hub;
@@ -242,14 +242,16 @@ fn cache(first_revision: Revision) -> (Arc<KubernetesApi>, StoreWriter<Recorder>
     let (snapshots, (timeline, recorder)) = (Arc::new(ArcCell::default()), PodTimeline::new(first_revision));
     let (hub, _) = Hub::new(snapshots.clone(), ByteMeter::default(), 0);
     let (store, writer, _) = PodStore::without_thread(&config, snapshots, ByteMeter::default(), recorder);
+    let shares = shares();
     let service = Service {
         store,
         hub,
+        lists: OpenLists::new(ByteMeter::default(), &shares),
         policy: Policy::new(vec!["pod-uid=ruled,profile=no-env".parse().unwrap()]),
         identify: Arc::new(NoProcesses),
         locate: Arc::new(NoProcesses),
         has_sandboxes: false,
-        shares: shares(),
+        shares,
         refusals: RefusalLog::default(),
         watch_buffer: 1,
         reporter: std::sync::OnceLock::new(),

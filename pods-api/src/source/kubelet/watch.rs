@@ -172,7 +172,7 @@ mod tests {
 
     /// The message with two pods, in its parts: the prefix, and each pod.
     fn message() -> Vec<BodyFrame> {
-        let parts = snapshot_of(&["a", "b"].map(PodSketch::new)).list(&Mask::All).into_parts();
+        let parts = snapshot_of(&["a", "b"].map(PodSketch::new)).list(&Mask::All, usize::MAX).into_parts();
         parts.iter().map(|part| Ok(Frame::data(part.clone()))).collect()
     }
 

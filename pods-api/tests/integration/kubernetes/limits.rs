@@ -102,13 +102,13 @@ fn watch_of_a_client_that_does_not_read_expires() {
 /// A client reads the first bytes of a list, and of a streaming list. Then their last pod changes more often
 /// than the history reaches back.
 #[test]
-fn slow_list_is_whole_unless_it_keeps_more_than_the_share() {
+fn slow_list_is_whole_unless_it_keeps_more_than_the_limit() {
     let large = |uid: &str, name: &str, generation: usize, bytes: usize| {
         manifest(uid, name, &format!("g{generation}")).replace("main:1", &"x".repeat(bytes))
     };
     let streaming =
         "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
-    for (limit, is_whole) in [("256MiB", true), ("2MiB", false)] {
+    for (limit, is_whole) in [("256MiB", true), ("1MiB", false)] {
         let mut setup = setup().argument(&format!("--max-pinned-bytes={limit}"));
         // These pods fill the buffers of the connection.
         for index in 0..3 {

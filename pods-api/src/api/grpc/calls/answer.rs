@@ -17,7 +17,7 @@ use crate::api::grpc::status::Status;
 use crate::api::grpc::watches::WatchCall;
 use crate::net::http2::{Connection, RequestHead, StreamId};
 use crate::net::transport::WorkBudget;
-use crate::pod::{ListAnswer, Revision};
+use crate::pod::{DeferredList, ListAnswer, Revision};
 use crate::watch::Watcher;
 
 impl Calls {
@@ -85,7 +85,7 @@ impl Calls {
             },
             Method::Get => pods::get(reader, &metadata, last_mask, &message, budget),
             // Only ListPods is left, because a tower service gets the other methods.
-            _ => match pods::list(reader, &metadata, last_mask) {
+            _ => match pods::list(reader, &metadata, last_mask, service.lists.max_queued_bytes()) {
                 Ok((revision, list)) => return self.send_list(http2, stream, api, revision, list, budget),
                 Err(status) => Err(status),
             },
@@ -104,7 +104,7 @@ impl Calls {
         }
     }
 
-    /// Sends a list. If it has deferred parts, adds it to the open calls.
+    /// Sends a list. If it is deferred, adds it to the open calls.
     fn send_list(
         &mut self,
         http2: &mut Connection,
@@ -123,8 +123,15 @@ impl Calls {
                 response::send_fields(http2, stream, response::OK_TRAILERS.clone(), true);
                 self.server.counters().count_timed(api, Method::List, Code::Ok, self.received_at);
             }
-            ListAnswer::Deferred(parts) => {
-                self.insert(stream, CallState::List(ListCall { api, received_at: self.received_at, parts }));
+            ListAnswer::Deferred(list) => {
+                let DeferredList { prefix, pieces, mask } = *list;
+                response::send_data(http2, stream, prefix);
+
+                let (service, caller) = (self.server.service.clone(), self.caller.clone());
+                let report = move |ended| service.log_broken_list(&caller.peer, &ended);
+                let pieces = self.server.service.lists.open(pieces, &self.caller.share, report);
+                let call = ListCall { api, received_at: self.received_at, pieces, mask };
+                self.insert(stream, CallState::List(Box::new(call)));
                 self.pump(http2, stream, budget);
             }
         }

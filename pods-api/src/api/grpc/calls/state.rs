@@ -13,7 +13,7 @@ pub(in crate::api::grpc) enum CallState {
     /// The rest of the request.
     Request(WorkerRequest),
     /// Room for the next part of its answer.
-    List(ListCall),
+    List(Box<ListCall>),
     /// The next change of its pods.
     Watch(WatchCall),
     /// The next change of its containers.
@@ -33,8 +33,7 @@ impl CallState {
     pub(super) fn request_bytes(&self) -> usize {
         match self {
             Self::Request(request) => REQUEST_BYTES + request.head.as_ref().map_or(0, RequestHead::size),
-            Self::List(call) => call.parts.unsent_bytes(),
-            Self::Watch(_) | Self::Containers(_) | Self::Metadata(_) => 0,
+            Self::List(_) | Self::Watch(_) | Self::Containers(_) | Self::Metadata(_) => 0,
             Self::Tower(call) => call.expected_bytes,
         }
     }

@@ -1,5 +1,6 @@
 //! Tests of whole connections: frames in, frames out, and the resources that the server uses afterwards.
 
+mod lists;
 mod refused;
 mod scripts;
 mod shares;

@@ -11,7 +11,6 @@ use super::super::testing::{Client, Node, PODS, begin, end};
 use crate::access::{RateConfig, Resource, ResourceLimits, Shares};
 use crate::net::http2::testing::{data, settings};
 use crate::pod::testing::PodSketch;
-use crate::util::cache_budget::CacheBudget;
 
 const LIST: &str = "/v1alpha1.Pods/ListPods";
 const WATCH: &str = "/v1alpha1.Pods/WatchPods";
@@ -74,26 +73,6 @@ fn flood(client: &mut Client, call: impl Fn(u32) -> Vec<u8>) -> (u32, String) {
         }
     }
     panic!("no call has reached a limit");
-}
-
-#[test]
-fn list_without_room_in_the_caches_is_sent_in_parts_and_counts_until_its_end() {
-    let node = node(ResourceLimits::default());
-    CacheBudget::of_process().set_limit(0);
-    let list = |stream| {
-        [begin(stream, LIST, &[("x-kubernetes-fieldmask", "metadata,spec")]), end(stream, &[])].concat()
-    };
-
-    let mut client = node.connect(HONEST);
-    client.send(&list(1));
-    assert_eq!((client.answer(1).status(), client.answer(1).messages()), (("0", ""), 1));
-
-    // SETTINGS_INITIAL_WINDOW_SIZE lets nothing pass.
-    client.send(&settings(&[(4, 0)]));
-    client.send(&list(3));
-    assert!(node.service().shares.held(Resource::Bytes) > (PODS - 1) * 100_000);
-    client.cancel(3);
-    assert_eq!((node.service().shares.held(Resource::Bytes), client.open_streams()), (0, 0));
 }
 
 #[test]

@@ -8,9 +8,10 @@ mod server;
 use super::super::pod_json::Dialect;
 use super::steps::MAX_REPLACED_BYTES;
 use super::*;
-use crate::pod::Record;
 use crate::pod::idle::IDLE_SWEEPS;
-use crate::pod::testing::{PodSketch, record_of};
+use crate::pod::testing::{PodSketch, new_record};
+use crate::pod::{ByteMeter, Record};
+use crate::service::OpenLists;
 use crate::util::cache_budget::CacheBudget;
 use crate::wire::Mask;
 
@@ -19,21 +20,26 @@ struct Store {
     timeline: PodTimeline,
     recorder: Recorder,
     revision: u64,
+    meter: ByteMeter,
+    /// Set if the test has slow lists.
+    lists: Option<OpenLists>,
 }
 
 impl Store {
     fn new() -> Self {
         let (timeline, recorder) = PodTimeline::new(Revision(100));
-        Self { timeline, recorder, revision: 100 }
+        Self { timeline, recorder, revision: 100, meter: ByteMeter::default(), lists: None }
     }
 
     fn record(&mut self, pod: &PodSketch) -> Arc<Record> {
         self.revision += 1;
-        record_of(&pod.source_pod(), self.revision)
+        Arc::new(new_record(&pod.source_pod(), &[], Revision(self.revision), &self.meter))
     }
 
     fn publish(&mut self, change: PodChange) {
-        self.recorder.publish(&Snapshot::default(), &[Arc::new(change)]);
+        let changes = [Arc::new(change)];
+        self.lists.publish(&Snapshot::default(), &changes);
+        self.recorder.publish(&Snapshot::default(), &changes);
     }
 
     fn add(&mut self, pod: &PodSketch) -> Arc<Record> {
