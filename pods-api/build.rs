@@ -2,8 +2,8 @@
 //!
 //! The environment variable `PODS_API_BUILD_EBPF` has one of these values:
 //!
-//! - `auto`, the default: builds the programs if a toolchain is installed. Otherwise writes an empty file,
-//!   and the server reports that it was built without eBPF programs.
+//! - `auto`, the default: builds the programs if a toolchain is installed. Otherwise warns and writes an
+//!   empty file, and the server reports that it was built without eBPF programs.
 //! - `require`: like `auto`, but fails if no toolchain is installed.
 //! - A path: copies this object file.
 //!
@@ -52,7 +52,12 @@ fn main() -> Result<(), Box<dyn Error>> {
                     format!("{CHOICE}=require, but {missing}; `cargo xtask setup` installs it").into()
                 );
             }
-            Err(_) => {
+            Err(missing) => {
+                println!(
+                    "cargo::warning=building without the eBPF programs, because {missing}. The server works, \
+                     but learns of exits later, and lacks some features. To get them, run `cargo xtask setup \
+                     --for package` on Debian 12, or see \"From source\" in docs/install.md"
+                );
                 // Run again when a program is installed there: it can be bpf-linker. If the directory is
                 // missing, cargo would compile the server in every build.
                 let home = env::var_os("CARGO_HOME").map(PathBuf::from).or_else(default_cargo_home);
