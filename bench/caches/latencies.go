@@ -44,10 +44,8 @@ func latencies(ctx context.Context) {
 				id := pod.Status.ContainerStatuses[0].ContainerID
 				start := kill(id[strings.Index(id, "//")+2:])
 				for server, ended := range exits {
-					next := <-ended
-					for ; next.id != id; next = <-ended {
-					}
-					micros["exit"][server] = append(micros["exit"][server], next.at.Sub(start).Microseconds())
+					delay := waitForExit(ended, id, servers[server].Target()).Sub(start)
+					micros["exit"][server] = append(micros["exit"][server], delay.Microseconds())
 				}
 				left--
 			}
@@ -59,6 +57,21 @@ func latencies(ctx context.Context) {
 type exit struct {
 	id string
 	at time.Time
+}
+
+// waitForExit returns when a server has reported the exit of a container. The program fails if the server has lost it.
+func waitForExit(exits chan exit, id, server string) time.Time {
+	timeout := time.After(time.Minute)
+	for {
+		select {
+		case next := <-exits:
+			if next.id == id {
+				return next.at
+			}
+		case <-timeout:
+			panic(server + " has not reported the exit of " + id + " within a minute")
+		}
+	}
 }
 
 // watchExits reports each ended container of each event. The program fails when ctx ends.

@@ -112,7 +112,7 @@ impl ContainerKiller {
             before_kill()?;
             self.kill(container, &process)?;
         }
-        // An end that is not reported in time is not an error: the result shows how many there were.
+        // An end that is not reported in time fails the experiment later, which first shows how many there were.
         self.receive_until(Instant::now() + TIMEOUT, |reports| {
             containers.iter().all(|container| reports.is_reported_ended(container))
         })?;

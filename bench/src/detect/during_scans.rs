@@ -54,8 +54,8 @@ pub(super) fn measure(setup: &ExperimentSetup) -> anyhow::Result<Figures> {
         Ok(())
     };
     killer.round(KILLS as usize, &mut begin_scan)?;
-    let (missing, latency) = killer.reports.outcome();
-    ensure!(missing == 0, "{missing} exits were not reported");
+    killer.reports.check()?;
+    let (_, latency) = killer.reports.outcome();
     let mut figures = Figures::new("During a scan");
     let slowest = Duration::from_nanos(latency.max);
     for (column, unit, value) in [

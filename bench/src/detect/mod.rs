@@ -102,8 +102,9 @@ pub(crate) fn detect(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
                 figures.add(name, "not reported", Unit::Count, missing as f64);
                 figures.add(name, "false reports", Unit::Count, false_reports.len() as f64);
                 lines.push(PlotLine::percentiles(name, &latency));
-                if let Some(report) = false_reports.first() {
-                    experiment.notes.push(format!("false report: {report}"));
+                if let Err(error) = reports.check() {
+                    experiment.notes.push(format!("{name}: {error}"));
+                    experiment.is_incomplete = true;
                 }
             }
             Err(error) => experiment.notes.push(format!("{name} was not measured: {error:#}")),

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
+use anyhow::{bail, ensure};
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::v1alpha1::EventType;
 
@@ -96,6 +97,16 @@ impl Reports {
         (missing, latency.summary())
     }
 
+    /// Fails if the watch has missed an end, or has reported something that did not happen.
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        if let Some(report) = self.false_reports.first() {
+            bail!("false report: {report}");
+        }
+        let (missing, _) = self.outcome();
+        ensure!(missing == 0, "{missing} exits were not reported");
+        Ok(())
+    }
+
     /// Returns a percentile of the time from the end of the process to the report, which is negative if the
     /// report came first. `None` without reports.
     pub(super) fn micros_after_end(&self, percentile: usize) -> Option<f64> {
@@ -166,6 +177,18 @@ mod tests {
         add(&mut reports, "c", ReportedState::Ended, at(41));
         assert_eq!([50, 99].map(|percentile| reports.micros_after_end(percentile)), [Some(-2e3), Some(3e3)]);
         assert_eq!(Reports::default().micros_after_end(50), None);
+    }
+
+    #[test]
+    fn lost_exit_or_false_report_is_a_failure() {
+        let now = Instant::now();
+        let mut reports = Reports::default();
+        reports.record_kill("a", now, now);
+        assert_eq!(reports.check().unwrap_err().to_string(), "1 exits were not reported");
+        add(&mut reports, "a", ReportedState::Ended, now);
+        reports.check().unwrap();
+        add(&mut reports, "a", ReportedState::Running, now);
+        assert_eq!(reports.check().unwrap_err().to_string(), "false report: pod u, container a: runs again");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Changes of pods that many watches receive: the latency and cost of each delivery.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -47,7 +47,6 @@ pub(crate) fn fan_out(target: &Target, changer: &mut PodChanger, plan: FanoutPla
     let meter = target.meter()?;
     let published = publish(&mut watchers, changer, plan.changes, plan.rate)?;
     let costs = meter.finish()?;
-    ensure!(watchers.ended() == 0, "the server ended {} watches", watchers.ended());
     let mut latency = Latency::new();
     for change in published.values().filter(|change| change.received > 0) {
         latency.record(change.last_received - change.at);
@@ -71,7 +70,7 @@ pub(crate) fn read_changes(
 }
 
 /// Publishes changes at a rate. Returns them by sequence number when all watches have received the last
-/// change of each pod, or after a time limit.
+/// change of each pod. Fails if a watch has ended, or has lost an event.
 fn publish(
     watchers: &mut Watchers,
     changer: &mut PodChanger,
@@ -113,10 +112,39 @@ fn publish(
             }
         })?;
     }
+    ensure!(watchers.ended() == 0, "the server ended {} watches", watchers.ended());
+    let last_changes = last_changes.into_values().collect();
+    let lost = lost_events(&published, &last_changes, watchers.all().len() as u64);
+    ensure!(lost == 0, "{lost} events had not arrived {GRACE:?} after the last change");
+
     if watchers.all().is_empty() {
         // Without a watch, nothing shows when the server has read the last change. An idle server uses no CPU
         // time during this pause.
         std::thread::sleep(Duration::from_millis(50));
     }
     Ok(published)
+}
+
+/// Counts the events that watches lack. A server may skip a change if the pod has changed again before it was
+/// read, but then no watch gets it.
+fn lost_events(published: &HashMap<u64, PublishedChange>, last_changes: &HashSet<u64>, watches: u64) -> u64 {
+    let due =
+        published.iter().filter(|(sequence, change)| change.received > 0 || last_changes.contains(sequence));
+    due.map(|(_, change)| watches.saturating_sub(change.received)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn event_is_lost_if_it_is_the_last_of_its_pod_or_another_watch_has_got_it() {
+        let at = Instant::now();
+        // Three watches, and two changes of one pod.
+        for (received, lost) in [([3, 3], 0), ([0, 3], 0), ([2, 3], 1), ([3, 0], 3)] {
+            let changes = received.map(|received| PublishedChange { at, received, last_received: at });
+            let published = (0..).zip(changes).collect();
+            assert_eq!(lost_events(&published, &HashSet::from([1]), 3), lost, "{received:?}");
+        }
+    }
 }
