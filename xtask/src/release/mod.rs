@@ -3,6 +3,7 @@
 
 mod dockerfile;
 mod earlier;
+mod figures;
 mod interfaces;
 mod libraries;
 mod newcomer;
@@ -38,6 +39,8 @@ pub(crate) struct Arguments {
 /// The steps, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, ValueEnum)]
 enum Step {
+    /// Checks that the tables which the README and its plot repeat were measured with this version.
+    Figures,
     /// Writes the image, the package, the chart, the bills of materials and their checksums.
     Files,
     /// Looks for crates with known vulnerabilities, if their database can be fetched.
@@ -159,6 +162,7 @@ impl Step {
             {
                 return Ok(Outcome::Skipped("it needs root"));
             }
+            Self::Figures => figures::run()?,
             Self::Interfaces => interfaces::run()?,
             Self::Upgrade => upgrade::run(Some(&package.files()?.find(".tar")?))?,
             Self::Registry => check_registry(&package.files()?)?,
@@ -225,8 +229,8 @@ mod tests {
             _ => Ok(Outcome::Passed),
         };
         let (summary, code) = run_steps(&[], false, run);
-        assert_eq!(summary[..2], ["files: passed", "advisories: SKIPPED: no database"]);
-        assert_eq!(summary[4..6], ["upgrade: FAILED: no rollback", "node: passed"]);
+        assert_eq!(summary[..3], ["figures: passed", "files: passed", "advisories: SKIPPED: no database"]);
+        assert_eq!(summary[5..7], ["upgrade: FAILED: no rollback", "node: passed"]);
         let (scheduled, scheduled_code) = run_steps(&[], true, run);
         assert_eq!((code, scheduled_code), (ExitCode::FAILURE, ExitCode::SUCCESS));
         assert_eq!(summary.len() + scheduled.len(), Step::value_variants().len());
