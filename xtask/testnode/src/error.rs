@@ -45,6 +45,9 @@ pub enum NodeError {
         /// How long this process waited.
         seconds: u64,
     },
+    /// The kubelet finds exits only by its lists.
+    #[error("the kubelet's metrics do not show a working stream of the runtime's events")]
+    NoEventedPleg,
     /// There is no node to enter.
     #[error("no test node is running; start one with: cargo xtask cluster")]
     NotRunning,

@@ -26,6 +26,7 @@ mod control;
 mod credentials;
 pub mod crio;
 mod error;
+mod evented_pleg;
 mod image;
 mod janitor;
 mod lock;

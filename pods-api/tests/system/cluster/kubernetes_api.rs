@@ -106,16 +106,12 @@ fn clients_of_the_api_server_get_the_same_pods() {
     served.kubectl(&["delete", "pod", "web"]);
     served.node.start_component(Component::PodsApi).unwrap();
     informers.wait_for_pods(&[(&proxy, &new)]);
-    informers.assert_no_loop(&metrics(&served));
+    informers.assert_no_loop(&served.metrics());
     served.node.stop_component(Component::ApiServer);
     assert!(kubectl(&["get", "pods", "-A"]).contains(&proxy));
     served.node.stop_component(Component::PodsApi);
     served.remove_manifest("proxy.yaml");
     served.node.start_component(Component::PodsApi).unwrap();
     informers.wait_for_pods(&[]);
-    informers.assert_no_loop(&metrics(&served));
-}
-
-fn metrics(served: &ServedNode) -> String {
-    succeed(served.command("/bin/busybox").args(["wget", "-qO-", "http://127.0.0.1:9477/metrics"]))
+    informers.assert_no_loop(&served.metrics());
 }

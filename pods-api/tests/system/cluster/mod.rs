@@ -9,6 +9,7 @@ mod calls;
 mod daemonset;
 mod deployed;
 mod differential;
+mod evented_pleg;
 mod events;
 mod failover;
 mod follower;

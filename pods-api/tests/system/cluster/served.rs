@@ -98,6 +98,11 @@ impl ServedNode {
         }
     }
 
+    /// The metrics of pods-api.
+    pub(super) fn metrics(&self) -> String {
+        succeed(self.command("/bin/busybox").args(["wget", "-qO-", "http://127.0.0.1:9477/metrics"]))
+    }
+
     /// Waits until `pods-api doctor` prints a text.
     #[track_caller]
     pub(super) fn wait_for_doctor(&self, text: &str) {

@@ -17,7 +17,19 @@ fn runtime() -> Runtime {
 #[test]
 fn scenarios_have_the_kubelets_status() {
     let options = Options { runtime: runtime(), local_storage_limits: true, ..Options::default() };
+    let Some(served) = ServedNode::start(options) else { return };
+    judge_scenarios(served);
+}
+
+#[test]
+fn scenarios_have_the_status_of_a_kubelet_with_evented_pleg() {
+    let options = Options { local_storage_limits: true, ..Options::default() };
     let Some(mut served) = ServedNode::start(options) else { return };
+    served.node.enable_evented_pleg().unwrap();
+    judge_scenarios(served);
+}
+
+fn judge_scenarios(mut served: ServedNode) {
     let mut judge = Judge::start(&served, true);
     player::play(&served, judge.kubelet().unwrap(), &scenarios::all());
     wait_until_lists_agree(&served);
