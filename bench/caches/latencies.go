@@ -27,7 +27,10 @@ func latencies(ctx context.Context) {
 	servers, kinds := [2]*grpc.ClientConn{dial(*socket), dial(*kubelet)}, [2]string{"GetPod", "ListPods"}
 	exits := [2]chan exit{watchExits(ctx, dial(*socket)), watchExits(ctx, dial(*kubelet))}
 	for lines, killed := bufio.NewScanner(os.Stdin), 0; lines.Scan(); {
-		micros, pods := map[string]*[2][]int64{"GetPod": {}, "ListPods": {}, "exit": {}}, decodedPods(ctx, dial(*socket))
+		micros, pods := map[string]*[2][]int64{"exit": {}}, decodedPods(ctx, dial(*socket))
+		if *samples > 0 {
+			micros["GetPod"], micros["ListPods"] = &[2][]int64{}, &[2][]int64{}
+		}
 		for range *samples {
 			for _, turn := range rand.Perm(4) {
 				time.Sleep(30*time.Millisecond + rand.N(50*time.Millisecond))
@@ -37,7 +40,7 @@ func latencies(ctx context.Context) {
 				micros[kind][turn%2] = append(micros[kind][turn%2], time.Since(start).Microseconds())
 			}
 		}
-		for left := *samples / 15; left > 0; killed++ {
+		for left := *kills; left > 0; killed++ {
 			if pod := pods[killed%len(pods)]; strings.HasPrefix(pod.Name, "running-") && pod.Status.ContainerStatuses[0].Ready {
 				// The kubelet restarts the last container meanwhile. It looks for exits once a second.
 				time.Sleep(2*time.Second + rand.N(time.Second))

@@ -33,7 +33,8 @@ var (
 	token      = flag.String("token", "", "a token to show instead of the client certificate of the kubeconfig")
 	mask       = flag.String("mask", "", "the field mask of the library")
 	kubelet    = flag.String("kubelet", "", "the kubelet's socket, for latencies")
-	samples    = flag.Int("samples", 0, "the calls of each kind in a round of latencies, with a fifteenth as many exits")
+	samples    = flag.Int("samples", 0, "the calls of each kind in a round of latencies")
+	kills      = flag.Int("kills", 0, "the containers to kill in a round of latencies")
 	cgroup     = flag.String("cgroup", "", "the directory of the cgroup that the client joins for latencies")
 )
 

@@ -21,6 +21,22 @@ use crate::setup::ExperimentSetup;
 pub(super) const AT_REST: &str = "at rest";
 const SYSTEM_SLICE: &str = "system.slice";
 
+/// How much one measurement does.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Samples {
+    /// The calls of each kind.
+    pub(super) calls: usize,
+    /// The containers to kill.
+    pub(super) exits: usize,
+}
+
+impl Samples {
+    /// So many calls of each kind, and one exit for every 15 of them.
+    pub(super) fn of_calls(calls: usize) -> Self {
+        Self { calls, exits: calls / 15 }
+    }
+}
+
 /// The client, and what it has measured.
 pub(super) struct Latencies {
     caller: GoCaller,
@@ -29,19 +45,18 @@ pub(super) struct Latencies {
 }
 
 impl Latencies {
-    /// Starts the client. Each measurement makes `samples` calls of each kind, and kills one container for
-    /// every 15 of them.
+    /// Starts the client. It ends if the kubelet restarts.
     pub(super) fn start(
         node: &TestNode,
         socket: &str,
-        samples: usize,
+        samples: Samples,
         setup: &ExperimentSetup,
     ) -> anyhow::Result<Self> {
         let client = GoClient::build(0, setup)?;
-        let samples = samples.to_string();
+        let calls = format!("--samples={}", samples.calls);
+        let kills = format!("--kills={}", samples.exits);
         let cgroup = place_processes(node)?.display().to_string();
-        let flags =
-            ["--socket", socket, "--kubelet", KUBELET_SOCKET, "--samples", &samples, "--cgroup", &cgroup];
+        let flags = ["--socket", socket, "--kubelet", KUBELET_SOCKET, &calls, &kills, "--cgroup", &cgroup];
         let caller = client.caller(node, "latencies", &flags)?;
         Ok(Self { caller, exit_at_rest: None, figures: Figures::new("Latency with grpc-go") })
     }
@@ -120,8 +135,8 @@ fn place_processes(node: &TestNode) -> anyhow::Result<PathBuf> {
     let (file, high) = if is_cgroup_v1() { ("cpu.shares", "102400") } else { ("cpu.weight", "10000") };
     let root = cpu_cgroup(&node.cgroup_root())?;
     let [system, client] = [SYSTEM_SLICE, "client"].map(|name| root.join(name));
-    fs::create_dir(&system)?;
-    fs::create_dir(&client)?;
+    fs::create_dir_all(&system)?;
+    fs::create_dir_all(&client)?;
     fs::write(client.join(file), high)?;
     for pid in node.processes() {
         let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();

@@ -1,23 +1,31 @@
 //! The [`Latencies`] of pods-api and of the kubelet, at rest and while other pods use all CPUs. pods-api runs
-//! in its pod, or beside the kubelet as a service does. The conditions take turns.
+//! in its pod, or beside the kubelet as a service does. The conditions take turns. At the end, the kubelet
+//! restarts with the feature gate `EventedPLEG`, and the exits are measured again.
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use pods_api_testnode::{TEST_IMAGE, TestNode};
 use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
-use super::latencies::{AT_REST, Latencies, as_service};
-use super::{OUR_SOCKET, pods};
+use super::latencies::{AT_REST, Latencies, Samples, as_service};
+use super::{KUBELET_SOCKET, OUR_SOCKET, SYNC_TIMEOUT, pods, target};
 use crate::generate::PodPlan;
+use crate::load::list_pods;
 use crate::report::Figures;
-use crate::setup::ExperimentSetup;
+use crate::setup::{ExperimentSetup, STEP};
 
 const SPIN: &str = "while :; do :; done";
 /// The name of each condition, what the spinning processes get, and the CPU request of pods-api.
 const CONDITIONS: [(&str, Signal, &str); 3] =
     [(AT_REST, Signal::STOP, "50m"), ("with 250m", Signal::CONT, "250m"), ("saturated", Signal::CONT, "50m")];
+/// The same with the gate, and with the default request.
+const EVENTED_CONDITIONS: [(&str, Signal); 2] =
+    [("at rest with EventedPLEG", Signal::STOP), ("saturated with EventedPLEG", Signal::CONT)];
+/// The time in which a condition takes effect.
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 /// Fills a node that has the chart with pods, of which some use all CPUs.
 pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Result<()> {
@@ -35,30 +43,73 @@ pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Resu
 
 /// `server` is the process of pods-api.
 pub(crate) fn compare_latencies(
-    node: &TestNode,
+    node: &mut TestNode,
     server: u32,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
-    let (rounds, samples) = if setup.is_quick { (1, 150) } else { (3, 300) };
+    let (rounds, calls) = if setup.is_quick { (1, 150) } else { (3, 300) };
+    let samples = Samples::of_calls(calls);
     let mut latencies = Latencies::start(node, OUR_SOCKET, samples, setup)?;
     for round in 1..=rounds {
         for (condition, signal, request) in CONDITIONS {
             setup.step(&format!("round {round} of {rounds}: {condition}"))?;
             resize_server(node, request)?;
-            let is_spinning = |line: String| line.ends_with(&format!("{SPIN}\0"));
-            let mut spinning = node.processes();
-            spinning.retain(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(is_spinning));
-            for pid in spinning {
-                kill_process(pid, signal)?;
-            }
-            setup.wait(Duration::from_secs(10))?;
+            signal_spinning(node, signal)?;
+            setup.wait(SETTLE_TIME)?;
             latencies.measure(condition)?;
         }
         // The node is still saturated.
         setup.step(&format!("round {round} of {rounds}: as a service"))?;
         as_service(node, server, || latencies.measure("as a service"))?;
     }
+
+    let mut figures = latencies.finish();
+    figures.cells.extend(compare_with_evented_pleg(node, rounds, samples.exits, setup)?.cells);
+    Ok(figures)
+}
+
+/// Measures only exits, because the gate changes nothing else. Fails unless the kubelet gets their events.
+fn compare_with_evented_pleg(
+    node: &mut TestNode,
+    rounds: usize,
+    exits: usize,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<Figures> {
+    setup.step("restarting the kubelet with EventedPLEG")?;
+    signal_spinning(node, Signal::STOP)?;
+    node.enable_evented_pleg()?;
+    let deadline = Instant::now() + SYNC_TIMEOUT;
+    while let Err(error) = target(node, KUBELET_SOCKET).and_then(|kubelet| list_pods(&kubelet)) {
+        ensure!(Instant::now() < deadline, "the kubelet does not list its pods: {error:#}");
+        setup.wait(STEP)?;
+    }
+    // The kubelet first syncs each pod.
+    setup.wait(2 * SETTLE_TIME)?;
+
+    let mut latencies = Latencies::start(node, OUR_SOCKET, Samples { calls: 0, exits }, setup)?;
+    for round in 1..=rounds {
+        for (condition, signal) in EVENTED_CONDITIONS {
+            setup.step(&format!("round {round} of {rounds}: {condition}"))?;
+            signal_spinning(node, signal)?;
+            setup.wait(SETTLE_TIME)?;
+            let before = node.events_of_kubelet()?;
+            latencies.measure(condition)?;
+            let events = node.events_of_kubelet()?.saturating_sub(before);
+            ensure!(events >= exits as u64, "the kubelet has got only {events} events for {exits} exits");
+        }
+    }
     Ok(latencies.finish())
+}
+
+/// Stops or continues the processes that use all CPUs.
+fn signal_spinning(node: &TestNode, signal: Signal) -> anyhow::Result<()> {
+    let is_spinning = |line: String| line.ends_with(&format!("{SPIN}\0"));
+    for pid in node.processes() {
+        if fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(is_spinning) {
+            kill_process(pid, signal)?;
+        }
+    }
+    Ok(())
 }
 
 fn resize_server(node: &TestNode, request: &str) -> anyhow::Result<()> {

@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     let duration = Duration::from_secs(if setup.is_quick { 30 } else { 120 });
     setup.step("installing the chart")?;
-    let node = TestNode::start()?;
+    let mut node = TestNode::start()?;
     install(&node, setup.pods_api()?)?;
 
     setup.step("at rest")?;
@@ -58,7 +58,7 @@ pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     saturated.add(row, "pods-api over API server", Unit::Factor, cached / direct);
     let title = "The chart with its default requests and probes, and one moved agent".to_owned();
     Ok(Experiment {
-        tables: vec![at_rest, saturated, compare_latencies(&node, processes[0], setup)?],
+        tables: vec![at_rest, saturated, compare_latencies(&mut node, processes[0], setup)?],
         ..Experiment::new("chart", title)
     })
 }

@@ -8,7 +8,7 @@ use pods_api_testnode::Component;
 
 use super::DenseNode;
 use super::runtime_calls::{self, RuntimeCalls};
-use crate::cluster::latencies::{AT_REST, Latencies};
+use crate::cluster::latencies::{AT_REST, Latencies, Samples};
 use crate::cluster::{KUBELET_SOCKET, SETTLE, pid, pods, server, target};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
@@ -59,6 +59,7 @@ pub(super) fn measure(
         footprint.measure_rest(&without_events, call_costs)?;
     }
     drop(without_events);
+    let samples = Samples::of_calls(samples);
     let mut latencies = Latencies::start(&footprint.dense.node, &server::socket(PODS_API), samples, setup)?;
     for round in 1..=rounds {
         setup.step(&format!("latencies, round {round} of {rounds}"))?;
