@@ -1,4 +1,4 @@
-# The access rule of pods-api names this service account. It has no RBAC permission, and the pod gets no token.
+# The chart of pods-api admits this service account. It has no RBAC permission, and the pod gets no token.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: shipper, namespace: default}
@@ -21,7 +21,7 @@ spec:
           securityContext:
             runAsNonRoot: true
             runAsUser: 65534
-            # containerd lets the group root read the logs.
+            # containerd and CRI-O let the group root read the logs.
             runAsGroup: 0
             capabilities: {drop: [ALL]}
             allowPrivilegeEscalation: false

@@ -3,35 +3,107 @@ package main
 import (
 	"os"
 	"slices"
+	"strings"
 	"testing"
 )
 
-func TestLinesAreJoinedAndFollowedOverARotation(t *testing.T) {
-	t.Chdir(t.TempDir())
-	var lines []string
-	logs := newLogFiles("*.log", "own*", func(line logLine) { lines = append(lines, line.path+" "+line.text) })
-	write := func(path, text string) {
-		old, _ := os.ReadFile(path)
-		if err := os.WriteFile(path, append(old, text...), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	poll := func(want ...string) {
-		t.Helper()
-		lines = nil
-		if err := logs.poll(); err != nil || !slices.Equal(lines, want) {
-			t.Fatalf("got %q and %v, want %q", lines, err, want)
-		}
-	}
+// A follower follows the logs of an empty working directory.
+type follower struct {
+	*testing.T
+	logs  *logFiles
+	lines []string
+}
 
-	write("own.log", "T stdout F own\n")
-	write("0.log", "T stdout P a \nT stderr F b\nT stdout F c")
-	poll("0.log b")
-	write("0.log", "d\nT stdout F \n")
-	if err := os.Rename("0.log", "0.log.1"); err != nil {
-		t.Fatal(err)
+func follow(t *testing.T, include string) *follower {
+	t.Chdir(t.TempDir())
+	f := &follower{T: t}
+	f.logs = newLogFiles(include, "own*", func(line logLine) { f.lines = append(f.lines, line.path+" "+line.text) })
+	return f
+}
+
+func (f *follower) check(err error) {
+	f.Helper()
+	if err != nil {
+		f.Fatal(err)
 	}
-	write("0.log", "T stdout F e\n")
-	poll("0.log a cd", "0.log ")
-	poll("0.log e")
+}
+
+func (f *follower) write(path, text string) {
+	old, _ := os.ReadFile(path)
+	f.check(os.WriteFile(path, append(old, text...), 0o600))
+}
+
+func (f *follower) expectLines(want ...string) {
+	f.Helper()
+	f.lines = nil
+	if problems := f.logs.poll(); problems != nil || !slices.Equal(f.lines, want) {
+		f.Fatalf("got %q and %q, want %q", f.lines, problems, want)
+	}
+}
+
+// expectProblem also checks that the problem is reported only once.
+func (f *follower) expectProblem(want string) {
+	f.Helper()
+	if problems := f.logs.poll(); len(problems) != 1 || !strings.Contains(problems[0], want) {
+		f.Fatalf("got %q, want %q", problems, want)
+	}
+	f.expectLines()
+}
+
+func TestLongLinesAreJoined(t *testing.T) {
+	f := follow(t, "*.log")
+	f.write("own.log", "T stdout F own\n")
+	f.write("0.log", "T stdout P a \nT stderr F b\nT stdout F c")
+	f.expectLines("0.log b")
+	f.write("0.log", "d\nT stdout F \nT stdout P last\n")
+	f.expectLines("0.log a cd", "0.log ")
+	f.check(os.Remove("0.log"))
+	f.expectLines("0.log last")
+}
+
+func TestRotationLosesNoLine(t *testing.T) {
+	const rotated = "0.log.20270105-131800"
+	f := follow(t, "*.log")
+	f.write("0.log", "T stdout F a\n")
+	f.expectLines("0.log a")
+	f.check(os.Rename("0.log", rotated))
+	f.expectLines()
+	f.write(rotated, "T stdout F b\n")
+	f.write("0.log", "")
+	f.expectLines("0.log b")
+	f.write(rotated, "T stdout P c\n")
+	f.write("0.log", "T stdout F d\n")
+	f.expectLines("0.log cd")
+
+	f.write(rotated+".gz", "compressed\n")
+	f.check(os.Remove(rotated))
+	f.expectLines()
+	if len(f.logs.files) != 1 || len(f.logs.isOpen) != 1 {
+		t.Error("the removed file is still open")
+	}
+}
+
+func TestFileThatIsRotatedBetweenTwoPollsIsReadFirst(t *testing.T) {
+	f := follow(t, "*.log")
+	f.write("0.log.20270105-131800", "T stdout F a\n")
+	f.write("0.log", "T stdout F b\n")
+	f.expectLines("0.log a", "0.log b")
+}
+
+func TestLogThatCannotBeOpenedOrParsedIsReported(t *testing.T) {
+	f := follow(t, "pods/*/*.log")
+	f.expectProblem("open pods: no such file")
+	f.check(os.MkdirAll("pods/web", 0o700))
+	f.write("pods/file", "")
+	f.expectLines()
+
+	f.check(os.Symlink("/docker/a-json.log", "pods/web/0.log"))
+	f.expectProblem("pods/web/0.log links to /docker/a-json.log")
+	f.write("pods/web/1.log", `{"log":"a line with blanks\n","stream":"stdout"}`+"\n")
+	f.expectProblem("pods/web/1.log that are not in the CRI format")
+	// Unlike a missing permission, a loop of links also stops root.
+	f.check(os.Symlink("2.log", "pods/web/2.log"))
+	f.expectProblem("open pods/web/2.log: too many levels")
+	f.check(os.Symlink("loop", "pods/loop"))
+	f.expectProblem("open pods/loop: too many levels")
 }

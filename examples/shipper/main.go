@@ -22,17 +22,23 @@ func main() {
 	flag.Parse()
 	ctx := context.Background()
 
-	pods := podsapi.StartCache(ctx, podsapi.Options{Fields: attributes.Fields, Namespaces: true, Node: true})
-	start, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	if err := pods.WaitForSync(start); err != nil {
-		log.Fatal(err)
+	containers := podsapi.StartContainerCache(ctx, podsapi.Options{Fields: attributes.Fields, Namespaces: true, Node: true})
+	pods, images := containers.Pods(), attributes.FollowImages(ctx, containers)
+	// After a denial, the cache logs how to admit the shipper, and keeps trying.
+	for err := waitForSync(ctx, pods); err != nil; err = waitForSync(ctx, pods) {
+		if !podsapi.IsRefusal(err) {
+			log.Fatal(err)
+		}
+		time.Sleep(time.Second)
+	}
+	if err := waitForSync(ctx, containers); err != nil {
+		log.Print("images come from the specs of the pods until the cache of containers has synced: ", err)
 	}
 
 	output := slog.NewJSONHandler(os.Stdout, &slog.HandlerOptions{ReplaceAttr: withoutLevel})
 	var resource []slog.Attr
 	logs := newLogFiles(*include, *exclude, func(line logLine) {
-		resource = attributes.Append(resource[:0], pods, line.path)
+		resource = attributes.Append(resource[:0], pods, images, line.path)
 		record := slog.NewRecord(line.time, slog.LevelInfo, line.text, 0)
 		record.Add("log.file.path", line.path, "log.iostream", line.stream, "resource", slog.GroupValue(resource...))
 		if err := output.Handle(ctx, record); err != nil {
@@ -40,10 +46,16 @@ func main() {
 		}
 	})
 	for range time.Tick(250 * time.Millisecond) {
-		if err := logs.poll(); err != nil {
-			log.Print(err)
+		for _, problem := range logs.poll() {
+			log.Print(problem)
 		}
 	}
+}
+
+func waitForSync(ctx context.Context, cache interface{ WaitForSync(context.Context) error }) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return cache.WaitForSync(ctx)
 }
 
 // withoutLevel removes the level that slog gives each record. That of a line is not known.

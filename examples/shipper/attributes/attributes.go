@@ -16,7 +16,7 @@ import (
 // Fields is the field mask. The cache adds what the library needs, such as the names, IDs and images of containers.
 // It selects single annotations, because others can be large, and can have passwords.
 var Fields = []string{
-	"metadata.labels", "metadata.ownerReferences", "metadata.creationTimestamp", "spec.nodeName",
+	"metadata.labels", "metadata.ownerReferences", "metadata.creationTimestamp", "metadata.generation", "spec.nodeName",
 	"metadata.annotations.`resource.opentelemetry.io/service.name`",
 	"metadata.annotations.`resource.opentelemetry.io/service.namespace`",
 	"metadata.annotations.`resource.opentelemetry.io/service.version`",
@@ -35,15 +35,15 @@ var workloadKeys = map[string]struct{ name, uid string }{
 }
 
 // Append appends the attributes of the log with this path. If some are not known, "shipper.error" says why.
-func Append(attrs []slog.Attr, pods *podsapi.Cache, path string) []slog.Attr {
+func Append(attrs []slog.Attr, pods *podsapi.Cache, images *Images, path string) []slog.Attr {
 	found, ok := pods.ByLogPath(path)
 	if !ok {
 		return append(attrs, slog.String("shipper.error", "the pod is not known"))
 	}
 	r := resource{attrs}
 	r.addPod(found.Pod)
-	r.addContainer(found.Pod, found.ContainerName, found.ContainerID)
-	if namespace, err := pods.Namespace(found.Pod.Namespace); r.check(err) {
+	r.addContainer(found, images.of(found))
+	if namespace, err := pods.NamespaceOf(found.Pod); r.check(err) {
 		r.addLabels("k8s.namespace.label.", namespace.Labels)
 	}
 	if node, err := pods.Node(); r.check(err) {
@@ -56,11 +56,17 @@ func Append(attrs []slog.Attr, pods *podsapi.Cache, path string) []slog.Attr {
 
 	// A pod can set attributes with its annotations.
 	for key, value := range found.Pod.Annotations {
-		if name, ok := strings.CutPrefix(key, "resource.opentelemetry.io/"); ok {
+		if name, ok := strings.CutPrefix(key, "resource.opentelemetry.io/"); ok && !isReserved(name) {
 			r.replace(name, value)
 		}
 	}
 	return r.attrs
+}
+
+// isReserved reports whether an attribute says where a line comes from. Backends route by these, so a pod that could set
+// them could send its lines to another tenant.
+func isReserved(name string) bool {
+	return strings.HasPrefix(name, "k8s.") || strings.HasPrefix(name, "container.") || strings.HasPrefix(name, "shipper.")
 }
 
 type resource struct{ attrs []slog.Attr }
@@ -89,15 +95,17 @@ func (r *resource) addPod(pod *corev1.Pod) {
 	r.add("service.name", cmp.Or(pod.Labels["app.kubernetes.io/instance"], pod.Labels["app.kubernetes.io/name"], workload))
 }
 
-func (r *resource) addContainer(pod *corev1.Pod, name, id string) {
-	r.add("k8s.container.name", name)
-	r.add("container.id", id)
-	r.add("service.instance.id", pod.Namespace+"."+pod.Name+"."+name)
-	if spec := podsapi.ContainerSpec(pod, name); spec != nil {
-		repository, tag, version := splitImage(spec.Image)
+// addContainer leaves out the image if it is empty.
+func (r *resource) addContainer(found podsapi.Match, image string) {
+	pod := found.Pod
+	r.add("k8s.container.name", found.ContainerName)
+	r.add("container.id", found.ContainerID)
+	r.add("service.instance.id", pod.Namespace+"."+pod.Name+"."+found.ContainerName)
+	repository, tag, version := splitImage(image)
+	r.add("service.version", cmp.Or(pod.Labels["app.kubernetes.io/version"], version))
+	if image != "" {
 		r.add("container.image.name", repository)
 		r.attrs = append(r.attrs, slog.Any("container.image.tags", []string{cmp.Or(tag, "latest")}))
-		r.add("service.version", cmp.Or(pod.Labels["app.kubernetes.io/version"], version))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"pods-api/clients/go/podsapi"
 )
 
@@ -16,7 +17,7 @@ func TestRecordSaysIfTheLabelsOfItsNamespaceAreNotKnown(t *testing.T) {
 	writer.PutNode(podsapi.Object{Name: "node-1"})
 	writer.SetClusterUID("2")
 	has := func(key string) bool {
-		attrs := Append(nil, pods, "/var/log/pods/shop_web_1/main/0.log")
+		attrs := Append(nil, pods, imagesOf(pods), "/var/log/pods/shop_web_1/main/0.log")
 		return slices.ContainsFunc(attrs, func(attr slog.Attr) bool { return attr.Key == key })
 	}
 	if !has("k8s.pod.name") || !has("shipper.error") {
@@ -25,6 +26,39 @@ func TestRecordSaysIfTheLabelsOfItsNamespaceAreNotKnown(t *testing.T) {
 	writer.PutNamespace(podsapi.Object{Name: "shop", Labels: map[string]string{"tenant": "a"}})
 	if !has("k8s.namespace.label.tenant") || has("shipper.error") {
 		t.Error("the record lacks the labels of its namespace")
+	}
+}
+
+func TestOldPodKeepsItsTenantWhenItsNamespaceIsMadeAgain(t *testing.T) {
+	pods, writer := podsapi.NewFakeCache()
+	for _, tenant := range []string{"first", "second"} {
+		writer.DeleteNamespace("shop")
+		writer.PutNamespace(podsapi.Object{Name: "shop", UID: types.UID("of-" + tenant), Labels: map[string]string{"tenant": tenant}})
+		writer.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: types.UID(tenant)}})
+		writer.Delete(types.UID(tenant))
+	}
+	for _, tenant := range []string{"first", "second"} {
+		attrs := Append(nil, pods, imagesOf(pods), "/var/log/pods/shop_web_"+tenant+"/main/0.log")
+		if !slices.ContainsFunc(attrs, slog.String("k8s.namespace.label.tenant", tenant).Equal) {
+			t.Errorf("the pod of %s has %v", tenant, attrs)
+		}
+	}
+}
+
+func TestPodCannotSetTheAttributesThatSayWhereItsLinesComeFrom(t *testing.T) {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "1", Annotations: map[string]string{}}}
+	for _, name := range []string{"k8s.namespace.label.tenant", "k8s.pod.name", "container.id", "shipper.error", "service.name"} {
+		pod.Annotations["resource.opentelemetry.io/"+name] = "mine"
+	}
+	pods, _ := podsapi.NewFakeCache(pod)
+	var set []string
+	for _, attr := range Append(nil, pods, imagesOf(pods), "/var/log/pods/shop_web_1/main/0.log") {
+		if attr.Value.String() == "mine" {
+			set = append(set, attr.Key)
+		}
+	}
+	if !slices.Equal(set, []string{"service.name"}) {
+		t.Errorf("the pod has set %q", set)
 	}
 }
 
