@@ -15,10 +15,11 @@ use crate::test::QUICK_PACKAGES;
 const UNCHECKED_SCRIPTS: [&str; 2] = ["xtask/src/vm/node/main.sh", "xtask/testnode/src/janitor.sh"];
 const UNCHECKED_PYTHON: &str = "pods-api/tests/clients/python/client.py";
 /// They use the same versions of their dependencies, so that Go reads these once.
-const GO_MODULES: [&str; 9] = [
+const GO_MODULES: [&str; 10] = [
     "bench/caches",
     "bench/enrichers",
     "examples/clients/go",
+    "examples/informer",
     "examples/shipper",
     "examples/tracer",
     "pods-api/tests/clients/go",

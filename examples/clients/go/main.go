@@ -7,6 +7,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -15,7 +16,20 @@ import (
 
 func main() {
 	ctx := context.Background()
-	log.Fatal(printChanges(ctx, podsapi.StartCache(ctx, podsapi.Options{}), os.Stdout))
+	log.Fatal(keepPrinting(ctx, podsapi.StartCache(ctx, podsapi.Options{}), os.Stdout))
+}
+
+// keepPrinting begins again when an agent that was denied is admitted. The cache logs the denial.
+func keepPrinting(ctx context.Context, pods *podsapi.Cache, out io.Writer) error {
+	for ctx.Err() == nil {
+		if err := printChanges(ctx, pods, out); !podsapi.IsRefusal(err) {
+			return err
+		}
+		for pods.Stale() != nil && ctx.Err() == nil {
+			time.Sleep(time.Second)
+		}
+	}
+	return ctx.Err()
 }
 
 func printChanges(ctx context.Context, pods *podsapi.Cache, out io.Writer) error {

@@ -4,9 +4,13 @@ import (
 	"bufio"
 	"context"
 	"io"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"pods-api/clients/go/podsapi"
@@ -18,7 +22,7 @@ func TestPodOutlivesTheDeletionOfAnOlderOneOfItsName(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	printed, out := io.Pipe()
-	go func() { out.CloseWithError(printChanges(ctx, pods, out)) }()
+	go func() { out.CloseWithError(keepPrinting(ctx, pods, out)) }()
 	lines := bufio.NewScanner(printed)
 	expect := func(want string) {
 		t.Helper()
@@ -37,4 +41,24 @@ func TestPodOutlivesTheDeletionOfAnOlderOneOfItsName(t *testing.T) {
 	pod.Status.Phase = corev1.PodRunning
 	writer.Put(pod)
 	expect("modified shop/web")
+}
+
+func TestDeniedAgentGoesOnOnceItIsAdmitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pods, writer := podsapi.NewFakeCache()
+		writer.SetStale(status.Error(codes.PermissionDenied, "no rule"))
+		var out strings.Builder
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() { ended <- keepPrinting(ctx, pods, &out) }()
+		time.Sleep(time.Minute)
+
+		writer.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}})
+		writer.SetStale(nil)
+		time.Sleep(time.Minute)
+		cancel()
+		if err := <-ended; err != context.Canceled || strings.Count(out.String(), "added shop/web") != 1 {
+			t.Errorf("got %q and %v", out.String(), err)
+		}
+	})
 }

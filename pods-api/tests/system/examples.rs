@@ -1,5 +1,7 @@
 //! The client programs of `examples/clients/`, installed and run by the commands that their README prints.
 
+mod porting;
+
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -181,27 +183,6 @@ fn go_shipper_passes_its_tests_and_imports_no_kubernetes_client() {
     assert!(modules.contains("k8s.io/api") && !modules.contains("client-go"), "{modules}");
 }
 
-/// The commands of the documentation add the library to an agent that uses client-go, and build that agent.
-/// It has the versions of the other Go programs, whose packages are compiled already.
-#[test]
-fn go_library_is_added_to_an_agent_without_changing_its_versions() {
-    if Clients::GoLibrary.find().is_none() {
-        return;
-    }
-    let project = tempfile::Builder::new().prefix("pods-api-test-").tempdir().unwrap();
-    let run = |script: &str| {
-        succeed(Command::new("bash").args(["-e", "-c", script]).current_dir(&project).env("CLONE", root()))
-    };
-    run(r#"cp "$CLONE"/bench/caches/go.{mod,sum} "$CLONE/examples/clients/go/address/main.go" .
-        go mod edit -module agent -droprequire pods-api/clients/go -dropreplace pods-api/clients/go
-        echo 'package main; import _ "k8s.io/client-go/kubernetes"' >client.go"#);
-    let versions = || run("grep -e '^go ' -e k8s.io/ go.mod | cut -d ' ' -f 1,2 | sort");
-    let before = versions();
-    run(&commands("docs/libraries.md", "### Go"));
-    assert_eq!(versions(), before);
-    assert!(project.path().join("agent").is_file());
-}
-
 #[test]
 fn python_examples_follow_the_pods_over_a_restart_and_find_the_pod_of_a_process() {
     if !installed().join("python/wheels/installed-requirements.txt").exists() {
@@ -250,7 +231,7 @@ fn has_lines(program: &str, quote: &str) -> bool {
 
 /// The pages that quote the programs and print commands.
 fn documentation() -> String {
-    let pages = ["docs/cli.md", "docs/grpc.md", "docs/libraries.md"];
+    let pages = ["docs/cli.md", "docs/grpc.md", "docs/libraries.md", "docs/shipper.md"];
     pages.map(|page| fs::read_to_string(root().join(page)).unwrap()).concat()
 }
 

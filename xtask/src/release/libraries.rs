@@ -1,5 +1,5 @@
-//! Adds the Go library to agents with the oldest and the newest client-go. CI compiles only the newest
-//! dependencies.
+//! Adds the Go library to agents with the oldest and the newest client-go, with the commands of the manual. CI
+//! compiles only the newest dependencies.
 
 use std::fs;
 use std::path::Path;
@@ -8,6 +8,8 @@ use std::process::Stdio;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::shell::{self, in_root, read_output, root};
+
+const PAGE: &str = "docs/libraries.md";
 
 /// The versions of Go and client-go in the `go.mod` of each agent.
 const AGENTS: [(&str, &str); 2] = [("1.23", "v0.29.0"), ("1.26.0", "v0.37.2")];
@@ -20,7 +22,7 @@ import (
 	"fmt"
 	"time"
 
-	"MODULE/podsapi"
+	"example.com/agent/internal/podsapi"
 )
 
 func main() {
@@ -54,20 +56,27 @@ fn build_agent(project: &Path, go_version: &str, client_go: &str) -> Result<()> 
         go(&["mod", "tidy"])?;
         go(&["list", "-m", "go", "k8s.io/...", "sigs.k8s.io/..."])
     };
-    let module = format!("module agent\ngo {go_version}\nrequire k8s.io/client-go {client_go}\n");
+    let module = format!("module example.com/agent\ngo {go_version}\nrequire k8s.io/client-go {client_go}\n");
     fs::write(project.join("go.mod"), module)?;
     fs::write(project.join("client.go"), CLIENT_GO)?;
     let before = versions()?;
 
-    let library = go_module(root())?;
-    let replace = format!("-replace={library}={}", root().join("clients/go").display());
-    go(&["mod", "edit", &format!("-require={library}@v0.0.0"), &replace])?;
-    fs::write(project.join("main.go"), MAIN.replace("MODULE", &library))?;
+    fs::write(project.join("main.go"), MAIN)?;
+    shell::run(
+        in_root("sh").args(["-ec", &commands_of_the_manual()?]).current_dir(project).env("CLONE", root()),
+    )?;
     let after = versions()?;
     let changed: Vec<_> = before.lines().filter(|old| !after.lines().any(|new| new == *old)).collect();
     ensure!(changed.is_empty(), "the library has changed {changed:?}; the versions are now:\n{after}");
+    go(&["vet", "./..."])?;
     go(&["build", "-buildvcs=false"])?;
     Ok(())
+}
+
+fn commands_of_the_manual() -> Result<String> {
+    let page = fs::read_to_string(root().join(PAGE)).with_context(|| format!("reading {PAGE}"))?;
+    let section = page.lines().skip_while(|line| *line != "### Go").take_while(|line| *line != "### Rust");
+    Ok(section.filter_map(|line| line.strip_prefix("$ ")).collect::<Vec<_>>().join("\n"))
 }
 
 fn run_agent(project: &Path, server: &Path) -> Result<()> {

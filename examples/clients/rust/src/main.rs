@@ -8,15 +8,27 @@ use pods_api_client::{Cache, Change, Options, PodExt as _};
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
     let pods = Cache::start(Options::default());
-    pods.wait_for_sync(Duration::from_secs(30)).await?;
+    // After a refusal, the changes begin once the agent is admitted.
+    if let Err(problem) = pods.wait_for_sync(Duration::from_secs(30)).await
+        && !problem.is_refusal()
+    {
+        return Err(problem.into());
+    }
     let mut changes = pods.changes();
     let mut names = HashMap::new();
-    while let Some(change) = changes.recv_initial().await? {
-        println!("{}", apply(&mut names, &change));
+    loop {
+        match changes.recv_initial().await {
+            Ok(Some(change)) => println!("{}", apply(&mut names, &change)),
+            Ok(None) => break,
+            Err(refusal) => eprintln!("{refusal}"),
+        }
     }
     println!("initial pods: {}", names.len());
     loop {
-        println!("{}", apply(&mut names, &changes.recv().await?));
+        match changes.recv().await {
+            Ok(change) => println!("{}", apply(&mut names, &change)),
+            Err(refusal) => eprintln!("{refusal}"),
+        }
     }
 }
 

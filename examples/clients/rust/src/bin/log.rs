@@ -16,14 +16,13 @@ async fn main() -> anyhow::Result<()> {
 
 fn describe(pods: &Cache, path: &str) -> Option<String> {
     let found = pods.by_log_path(path)?;
-    let container = found.pod.container_spec(found.container_name.as_deref()?);
-    let image = container.as_ref().map_or("", |container| container.image());
+    let container = found.container_name.as_deref()?;
     let (kind, workload) = found.pod.workload();
-    let tenant = match pods.namespace(found.pod.namespace()) {
+    let tenant = match pods.namespace_of(&found.pod) {
         Ok(namespace) => namespace.labels.get("tenant").map_or("none", String::as_str).to_owned(),
         Err(not_known) => not_known.to_string(),
     };
-    Some(format!("{kind}/{workload}, image {image:?}, tenant {tenant}"))
+    Some(format!("{kind}/{workload}, container {container}, tenant {tenant}"))
 }
 
 #[cfg(test)]
