@@ -9,9 +9,7 @@ import (
 	"log"
 	"net"
 	"os"
-	"runtime"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -132,25 +130,4 @@ func measure(sync func()) cost {
 	sync()
 	spent := cpuTime() - start
 	return cost{Micros: spent.Microseconds(), HeapBytes: liveHeap() - heap}
-}
-
-func cpuTime() time.Duration {
-	var usage syscall.Rusage
-	check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
-	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
-}
-
-func liveHeap() uint64 {
-	// Pools are emptied by the second collection.
-	runtime.GC()
-	runtime.GC()
-	var memory runtime.MemStats
-	runtime.ReadMemStats(&memory)
-	return memory.HeapAlloc
-}
-
-func check(err error) {
-	if err != nil {
-		log.Fatal(err)
-	}
 }

@@ -17,8 +17,8 @@ import (
 
 const parallelRequests = 8
 
-// create creates objects of the core group with their statuses, in any order. kubectl would take many minutes for thousands.
-func create(ctx context.Context, input io.Reader) {
+// forEachObject changes objects of the core group, in any order. kubectl would take many minutes for thousands.
+func forEachObject(ctx context.Context, input io.Reader, change func(context.Context, dynamic.ResourceInterface, *unstructured.Unstructured)) {
 	config, err := clientcmd.BuildConfigFromFlags("", os.Getenv("KUBECONFIG"))
 	check(err)
 	config.QPS, config.Timeout = -1, syncTime
@@ -30,14 +30,7 @@ func create(ctx context.Context, input io.Reader) {
 		workers.Go(func() {
 			for object := range objects {
 				kind := schema.GroupVersionResource{Version: "v1", Resource: strings.ToLower(object.GetKind()) + "s"}
-				resource := client.Resource(kind).Namespace(object.GetNamespace())
-				created, err := resource.Create(ctx, object, metav1.CreateOptions{})
-				check(err)
-				if status, ok := object.Object["status"]; ok {
-					created.Object["status"] = status
-					_, err = resource.UpdateStatus(ctx, created, metav1.UpdateOptions{FieldManager: "kubelet"})
-					check(err)
-				}
+				change(ctx, client.Resource(kind).Namespace(object.GetNamespace()), object)
 			}
 		})
 	}
@@ -48,4 +41,19 @@ func create(ctx context.Context, input io.Reader) {
 	}
 	close(objects)
 	workers.Wait()
+}
+
+// create creates an object with its status.
+func create(ctx context.Context, resource dynamic.ResourceInterface, object *unstructured.Unstructured) {
+	created, err := resource.Create(ctx, object, metav1.CreateOptions{})
+	check(err)
+	if status, ok := object.Object["status"]; ok {
+		created.Object["status"] = status
+		_, err = resource.UpdateStatus(ctx, created, metav1.UpdateOptions{FieldManager: "kubelet"})
+		check(err)
+	}
+}
+
+func deleteAtOnce(ctx context.Context, resource dynamic.ResourceInterface, object *unstructured.Unstructured) {
+	check(resource.Delete(ctx, object.GetName(), *metav1.NewDeleteOptions(0)))
 }

@@ -10,10 +10,7 @@ import (
 	"context"
 	"encoding/json"
 	"flag"
-	"log"
 	"os"
-	"runtime"
-	"syscall"
 	"time"
 )
 
@@ -28,6 +25,7 @@ var (
 	socket    = flag.String("socket", "", "run the example, at this socket of pods-api")
 	isMeasure = flag.Bool("measure", false, "print the costs")
 	isCreate  = flag.Bool("create", false, "run no enricher, but create the objects in the input at the API server of KUBECONFIG")
+	isDelete  = flag.Bool("delete", false, "like --create, but delete the objects at once")
 )
 
 // An enricher has synced.
@@ -44,6 +42,8 @@ type cost struct {
 	RecordMicros float64 `json:"record_micros"`
 	// The number of attributes of all paths.
 	Attributes int `json:"attributes"`
+	// The number of paths for which the example lacks the pod or another object.
+	Incomplete int `json:"incomplete"`
 }
 
 func main() {
@@ -51,7 +51,9 @@ func main() {
 	ctx, input, output := context.Background(), bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
 	switch {
 	case *isCreate:
-		create(ctx, os.Stdin)
+		forEachObject(ctx, os.Stdin, create)
+	case *isDelete:
+		forEachObject(ctx, os.Stdin, deleteAtOnce)
 	case *isMeasure:
 		var paths []string
 		for input.Scan() {
@@ -84,7 +86,11 @@ func measure(ctx context.Context, paths []string) (result cost) {
 	for _, path := range paths {
 		enrich := e.prepare(path)
 		enrich()
-		result.Attributes += len(e.attributes())
+		attributes := e.attributes()
+		result.Attributes += len(attributes)
+		if attributes["shipper.error"] != nil {
+			result.Incomplete++
+		}
 		files = append(files, enrich)
 	}
 	before = cpuTime()
@@ -93,25 +99,4 @@ func measure(ctx context.Context, paths []string) (result cost) {
 	}
 	result.RecordMicros = float64((cpuTime() - before).Microseconds()) / records
 	return result
-}
-
-func cpuTime() time.Duration {
-	var usage syscall.Rusage
-	check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
-	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
-}
-
-func liveHeap() uint64 {
-	// Pools are emptied by the second collection.
-	runtime.GC()
-	runtime.GC()
-	var memory runtime.MemStats
-	runtime.ReadMemStats(&memory)
-	return memory.HeapAlloc
-}
-
-func check(err error) {
-	if err != nil {
-		log.Fatal(err)
-	}
 }

@@ -377,9 +377,13 @@ fn informers_on_a_kubernetes_node_follow_both_servers() {
 #[test]
 #[ignore = "cargo xtask release runs it"]
 fn shipper_on_a_kubernetes_node_makes_no_request_to_the_api_server() {
-    let Some(shipper) = run_on_kubernetes_node("shipper", &["--pods=120", "--namespaces=120"]) else {
+    let Some(shipper) =
+        run_on_kubernetes_node("shipper", &["--pods=120", "--namespaces=120", "--deleted-pods=50"])
+    else {
         return;
     };
+    let heap = |row| figure(&shipper, row, "heap");
+    assert!(heap("example, with deleted pods") > heap("example, without deleted pods"));
     assert!(figure(&shipper, "processor, large node", "requests to the API server") >= 3.0);
     assert!(figure(&shipper, "example, large node", "requests to the API server") < 1.0);
     assert_budgets_are_measured(&shipper);

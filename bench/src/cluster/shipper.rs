@@ -3,6 +3,7 @@
 //!
 //! Only the API server and etcd of the node run. The pods have the status of running ones, but no containers.
 
+mod deleted_pods;
 mod objects;
 mod rust_calls;
 
@@ -45,6 +46,12 @@ pub(crate) struct ShipperOptions {
     /// Rounds on each node, each with a new server and both enrichers [default: 5, with --quick 1].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: Option<u16>,
+    /// Pods that are deleted on the large node before the last measurement. 0 leaves that out.
+    #[arg(long, default_value_t = 4_096, value_parser = clap::value_parser!(u16).range(0..=4_096))]
+    deleted_pods: u16,
+    /// The program in `bench/enrichers` of an earlier commit, whose example runs in each round, too.
+    #[arg(long, value_name = "PROGRAM")]
+    earlier: Option<PathBuf>,
 }
 
 /// The program in `bench/enrichers`, on a node.
@@ -60,6 +67,9 @@ struct EnricherCost {
     heap_bytes: f64,
     record_micros: f64,
     attributes: usize,
+    /// An earlier program can lack this.
+    #[serde(default)]
+    incomplete: usize,
 }
 
 /// Measures on the small node, adds objects, and measures on the large one.
@@ -72,9 +82,11 @@ pub(crate) fn shipper(options: &ShipperOptions, setup: &ExperimentSetup) -> anyh
         node.stop_component(component);
     }
     let enrichers = Enrichers { node: &node, program };
+    let earlier = options.earlier.as_ref().map(std::path::absolute).transpose()?;
+    let earlier = earlier.map(|program| Enrichers { node: &node, program });
 
-    let mut tables = ["Enrichers", "The server", "Calls in Rust"].map(Figures::new);
-    let [of_enrichers, of_server, of_rust] = &mut tables;
+    let mut tables = ["Enrichers", "The server", "Calls in Rust", "Deleted pods"].map(Figures::new);
+    let [of_enrichers, of_server, of_rust, of_deleted] = &mut tables;
     let mut present = ClusterSize::EMPTY;
     for (name, size) in [("small node", SMALL), ("large node", large)] {
         setup.step(&format!("creating {} pods and {} namespaces", size.pods, size.namespaces))?;
@@ -88,9 +100,13 @@ pub(crate) fn shipper(options: &ShipperOptions, setup: &ExperimentSetup) -> anyh
             let server = start_server(&node, size.pods, setup)?;
             enrichers.measure_server(&server, of_server, &format!("added to pods-api, {name}"))?;
             let paths = rust_calls::measure(&node.path(SOCKET), of_rust, &format!("Rust library, {name}"))?;
-            enrichers.compare(&paths, of_enrichers, name)?;
+            enrichers.compare(&paths, earlier.as_ref(), of_enrichers, name)?;
         }
     }
+    if options.deleted_pods > 0 {
+        deleted_pods::measure(&enrichers, large, options.deleted_pods.into(), rounds, of_deleted, setup)?;
+    }
+
     let title = format!(
         "A log shipper with {} pods and {} namespaces, and with {} and {}",
         SMALL.pods, SMALL.namespaces, large.pods, large.namespaces
@@ -108,6 +124,8 @@ fn start_server(node: &TestNode, pods: usize, setup: &ExperimentSetup) -> anyhow
     command.args(["serve", "--sources=apiserver", "--cri-socket=none", "--ebpf=off", "--socket", SOCKET]);
     // The kubelet's credentials may not read namespaces.
     command.args(AT_API_SERVER).args(["--node-name", NODE_NAME, "--state-dir", STATE]);
+    // It can take minutes to delete thousands of pods.
+    command.arg("--tombstone-seconds=3600");
     let mut server = RunningServer::spawn(PODS_API, command, node.path(SOCKET), ServerCgroups::default())?;
     server.wait_for_pods(pods)?;
     setup.wait(SETTLE)?;
@@ -137,32 +155,48 @@ impl Enrichers<'_> {
         result
     }
 
-    /// Lets both enrich records of the logs with these paths.
-    fn compare(&self, paths: &[String], figures: &mut Figures, node_name: &str) -> anyhow::Result<()> {
-        let mut measure = |name: &str, [flag, value]: [&str; 2]| {
-            let row = format!("{name}, {node_name}");
-            let requests = self.requests()?;
-            let cost: EnricherCost = serde_json::from_slice(&self.run(&["--measure", flag, value], paths)?)?;
-            for (column, unit, value) in cost.columns() {
-                figures.add(&row, column, unit, value);
+    /// Lets the example, the processor and any earlier example enrich records of the logs with these paths.
+    fn compare(
+        &self,
+        paths: &[String],
+        earlier: Option<&Self>,
+        figures: &mut Figures,
+        node_name: &str,
+    ) -> anyhow::Result<()> {
+        let ours = self.measure(AT_PODS_API, paths, figures, &format!("example, {node_name}"))?;
+        let earlier = earlier.map(|earlier| ("earlier example", earlier, AT_PODS_API));
+        for (name, program, arguments) in earlier.into_iter().chain([("processor", self, WITH_PROCESSOR)]) {
+            let theirs = program.measure(arguments, paths, figures, &format!("{name}, {node_name}"))?;
+            ensure!(
+                ours.attributes == theirs.attributes,
+                "the example gives {} attributes, and the {name} {}",
+                ours.attributes,
+                theirs.attributes
+            );
+            let row = format!("example over {name}, {node_name}");
+            for ((column, _, ours), (_, _, theirs)) in ours.columns().into_iter().zip(theirs.columns()) {
+                figures.add(&row, column, Unit::Factor, ours / theirs);
             }
-            figures.add(&row, REQUESTS, Unit::Count, self.requests()? - requests);
-            anyhow::Ok(cost)
-        };
-        let ours = measure("example", AT_PODS_API)?;
-        let theirs = measure("processor", WITH_PROCESSOR)?;
-        ensure!(
-            ours.attributes == theirs.attributes,
-            "the example gives {} attributes, and the processor {}",
-            ours.attributes,
-            theirs.attributes
-        );
-
-        let row = format!("example over processor, {node_name}");
-        for ((column, _, ours), (_, _, theirs)) in ours.columns().into_iter().zip(theirs.columns()) {
-            figures.add(&row, column, Unit::Factor, ours / theirs);
         }
         Ok(())
+    }
+
+    /// Adds a row with what one enricher costs its process.
+    fn measure(
+        &self,
+        [flag, value]: [&str; 2],
+        paths: &[String],
+        figures: &mut Figures,
+        row: &str,
+    ) -> anyhow::Result<EnricherCost> {
+        let requests = self.requests()?;
+        let cost: EnricherCost = serde_json::from_slice(&self.run(&["--measure", flag, value], paths)?)?;
+        ensure!(cost.incomplete == 0, "{row}: {} of {} logs lack attributes", cost.incomplete, paths.len());
+        for (column, unit, value) in cost.columns() {
+            figures.add(row, column, unit, value);
+        }
+        figures.add(row, REQUESTS, Unit::Count, self.requests()? - requests);
+        Ok(cost)
     }
 
     /// The number of requests so far for what an enricher can read.

@@ -21,15 +21,22 @@ impl ClusterSize {
 
     /// Returns the objects that a smaller cluster lacks, as JSON. Each group needs the ones before it.
     pub(super) fn objects_after(self, present: Self) -> [Vec<String>; 3] {
-        let local = self.local_namespaces();
-        let accounts = present.local_namespaces().end..local.end;
+        let accounts = present.local_namespaces().end..self.local_namespaces().end;
         [
             (present.namespaces..self.namespaces).map(|number| namespace(number).to_string()).collect(),
             accounts.map(|number| service_account(number).to_string()).collect(),
-            (present.pods..self.pods)
-                .map(|seed| pod(seed, local.start + seed % local.len()).to_string())
-                .collect(),
+            self.pods(present.pods..self.pods),
         ]
+    }
+
+    /// Returns further pods in the namespaces that have some, as JSON.
+    pub(super) fn more_pods(self, count: usize) -> Vec<String> {
+        self.pods(self.pods..self.pods + count)
+    }
+
+    fn pods(self, seeds: Range<usize>) -> Vec<String> {
+        let local = self.local_namespaces();
+        seeds.map(|seed| pod(seed, local.start + seed % local.len()).to_string()).collect()
     }
 
     /// The numbers of the namespaces that have pods.

@@ -13,26 +13,44 @@ use crate::report::{Figures, Unit};
 
 const CALLS: usize = 200_000;
 
-/// Adds a row with the CPU times. Returns the path of each container's log.
-pub(super) fn measure(socket: &Path, figures: &mut Figures, row: &str) -> anyhow::Result<Vec<String>> {
+/// Returns a cache that has synced, and no longer follows the server.
+fn synced_cache(socket: &Path) -> anyhow::Result<Cache> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let _context = runtime.enter();
     let cache = Cache::start(
         Options::default().socket(socket).fields(["spec.nodeName"]).with_namespaces().with_node(),
     );
     runtime.block_on(cache.wait_for_sync(SYNC_TIMEOUT))?;
+    Ok(cache)
+}
 
-    let (mut files, mut links, mut matches) = (Vec::new(), Vec::new(), Vec::new());
+/// Returns the path of each container's log.
+pub(super) fn log_paths(socket: &Path) -> anyhow::Result<Vec<String>> {
+    Ok(files_of(&synced_cache(socket)?))
+}
+
+fn files_of(cache: &Cache) -> Vec<String> {
+    let mut files = Vec::new();
     for pod in cache.list() {
         let (namespace, name) = (pod.namespace(), pod.name());
         for status in pod.status.iter().flat_map(|status| &status.container_statuses) {
-            let file = format!("/var/log/pods/{namespace}_{name}_{}/{}/0.log", pod.uid(), status.name());
-            let found = cache.by_log_path(&file).with_context(|| format!("{file} has no pod"))?;
-            let id = found.container_id.as_deref().with_context(|| format!("{file} has no container ID"))?;
-            links.push(format!("/var/log/containers/{name}_{namespace}_{}-{id}.log", status.name()));
-            files.push(file);
-            matches.push(found);
+            files.push(format!("/var/log/pods/{namespace}_{name}_{}/{}/0.log", pod.uid(), status.name()));
         }
+    }
+    files
+}
+
+/// Adds a row with the CPU times. Returns the path of each container's log.
+pub(super) fn measure(socket: &Path, figures: &mut Figures, row: &str) -> anyhow::Result<Vec<String>> {
+    let cache = synced_cache(socket)?;
+    let files = files_of(&cache);
+    let (mut links, mut matches) = (Vec::new(), Vec::new());
+    for file in &files {
+        let found = cache.by_log_path(file).with_context(|| format!("{file} has no pod"))?;
+        let id = found.container_id.as_deref().with_context(|| format!("{file} has no container ID"))?;
+        let (pod, container) = (&found.pod, found.container_name.as_deref().unwrap_or_default());
+        links.push(format!("/var/log/containers/{}_{}_{container}-{id}.log", pod.name(), pod.namespace()));
+        matches.push(found);
     }
 
     let mut add = |column: &str, call: &dyn Fn(usize) -> bool| {
@@ -50,9 +68,7 @@ pub(super) fn measure(socket: &Path, figures: &mut Figures, row: &str) -> anyhow
         pod.container_spec(name).is_some() && pod.container_status(name).is_some()
     })?;
     add("1,000 namespaces with the Node and the UID", &|index| {
-        cache.namespace(matches[index].pod.namespace()).is_ok()
-            && cache.node().is_ok()
-            && cache.cluster_uid().is_ok()
+        cache.namespace_of(&matches[index].pod).is_ok() && cache.node().is_ok() && cache.cluster_uid().is_ok()
     })?;
     Ok(files)
 }
