@@ -1,5 +1,7 @@
 //! The example shipper runs as a pod beside the chart. OpenTelemetry's k8sattributes processor is the oracle
-//! for its attributes. The functions here allow only the differences that `docs/libraries.md` lists.
+//! for its attributes. The functions here allow only the differences that `docs/shipper.md` lists.
+
+mod churn;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,6 +19,7 @@ use super::served::{SOCKET, TIMEOUT};
 use super::{deployed, start};
 use crate::chart;
 use crate::harness::{BINARY, ChildGuard, eventually, root, succeed};
+use crate::support::documents::commands;
 
 const TALK: &str = "'while :; do echo hello; sleep 1; done'";
 const STATIC_POD: &str = "
@@ -38,20 +41,23 @@ struct Processor(ChildGuard, BufReader<ChildStdout>);
 fn shipper_has_the_attributes_of_the_processor_also_after_restarts_in_an_outage() {
     let Some(programs) = Clients::Shipper.find() else { return };
     let Some(mut node) = start(Options::default()) else { return };
-    let example = root().join("examples/shipper");
     deployed::load_image(&node);
-    let values = format!("--values={}", example.join("access.yaml").display());
-    helm_and_wait(&node, &["install", "pods-api", chart::path().to_str().unwrap(), &values]);
+    helm_and_wait(&node, &["install", "pods-api", chart::path().to_str().unwrap()]);
     let mut image = Image::new("localhost/shipper:1", &["/shipper"]);
     image.program("/shipper".as_ref(), &programs.join("shipper")).unwrap();
     node.load_image(image).unwrap();
-    shell(&node, &format!("kubectl apply --filename {}/daemonset.yaml", example.display()));
-    shell(&node, &format!("kubectl rollout status {KUBECTL_TIMEOUT} daemonset/shipper"));
+    // The node has the image already.
+    let printed = commands("docs/shipper.md", "## Run the example");
+    for command in printed.lines().filter(|line| line.starts_with("helm ") || line.starts_with("kubectl ")) {
+        let timeout = if command.contains("rollout status") { KUBECTL_TIMEOUT } else { "" };
+        shell(&node, &format!("cd '{}'; {command} {timeout}", root().display()));
+    }
     create_workloads(&node);
 
     let mut processor = Processor::start(&node);
     expect_agreement(&node, &mut processor, "k8s.namespace.label.tenant", "first");
     expect_ids_of_former_runs(&node);
+    expect_service_name_of_another_controller(&node, &mut processor);
     expect_commands_to_read_a_cut_link(&node);
     shell(&node, "kubectl label --overwrite namespace shop tenant=second");
     expect_agreement(&node, &mut processor, "k8s.namespace.label.tenant", "second");
@@ -81,11 +87,16 @@ fn shell(node: &TestNode, script: &str) -> String {
     succeed(node.command("sh").unwrap().args(["-ec", script]))
 }
 
+#[track_caller]
+fn apply(node: &TestNode, objects: &str) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, objects).unwrap();
+    shell(node, &format!("kubectl apply --server-side --filename {}", file.path().display()));
+}
+
 fn create_workloads(node: &TestNode) {
     let fill = |text: &str| text.replace("IMAGE", TEST_IMAGE).replace("TALK", TALK);
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, fill(include_str!("shipper/workloads.yaml"))).unwrap();
-    shell(node, &format!("kubectl apply --server-side --filename {}", file.path().display()));
+    apply(node, &fill(include_str!("shipper/workloads.yaml")));
     // The CronJob has then missed a run, and does not wait for the next minute.
     shell(
         node,
@@ -179,6 +190,13 @@ fn expect_ids_of_former_runs(node: &TestNode) {
     assert!(third.keys().all(|key| first.contains_key(key)), "{first:#?}");
 }
 
+fn expect_service_name_of_another_controller(node: &TestNode, processor: &mut Processor) {
+    let (path, ours) =
+        eventually("a line of the pod", TIMEOUT, || newest_records(node, 0).remove("custom/0.log"));
+    assert_eq!(ours["service.name"], "queue");
+    assert_eq!(processor.attributes(&path)["service.name"], "queue-1", "the manual lists this difference");
+}
+
 fn expect_commands_to_read_a_cut_link(node: &TestNode) {
     let name = "n".repeat(200);
     let spec = json!({"containers": [{"name": "main", "image": TEST_IMAGE}]});
@@ -199,7 +217,8 @@ fn expect_commands_to_read_a_cut_link(node: &TestNode) {
     );
 }
 
-/// A cache that starts after `kubectl set image` has the image of the container that still runs.
+/// A cache that starts after `kubectl set image` has the image of the container that still runs. So has the
+/// shipper.
 fn expect_image_of_the_old_container(node: &TestNode, id: &str) {
     const NEXT: &str = "localhost/test:next";
     shell(node, &format!("kubectl set image -n shop pod/database-0 database={NEXT}"));
@@ -211,6 +230,14 @@ fn expect_image_of_the_old_container(node: &TestNode, id: &str) {
         cache.by_id(id).filter(|found| found.pod.spec.as_ref().unwrap().containers[0].image() == NEXT)
     });
     assert_eq!(found.image(), Some(TEST_IMAGE));
+
+    // The label shows that the shipper has the changed spec.
+    shell(node, "kubectl label -n shop pod/database-0 step=next");
+    let record = eventually("a line after the change", TIMEOUT, || {
+        let (_, record) = newest_records(node, 1).remove("database/0.log")?;
+        record.contains_key("k8s.pod.label.step").then_some(record)
+    });
+    assert_eq!(record["container.image.tags"], json!(["1"]));
 }
 
 impl Processor {

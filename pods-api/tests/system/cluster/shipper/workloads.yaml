@@ -56,3 +56,13 @@ spec:
       command: [sh, -c, 'echo >>/runs/count; [ $(wc -l </runs/count) -gt 2 ] || { sleep 2; echo failed; exit 1; }; eval "$0"', TALK]
       volumeMounts: [{name: runs, mountPath: /runs}]
   volumes: [{name: runs, emptyDir: {}}]
+---
+# Its controller is not built in.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: queue-1
+  namespace: shop
+  ownerReferences: [{apiVersion: example.com/v1, kind: Queue, name: queue, uid: 5d0c1b0e-0000-4000-8000-000000000001, controller: true}]
+spec:
+  containers: [{name: custom, image: IMAGE, command: [sh, -c, TALK]}]
