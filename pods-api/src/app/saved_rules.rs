@@ -7,7 +7,6 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
-use std::time::SystemTime;
 
 use crate::access::{Policy, Rule};
 use crate::api::kubernetes::network::update_file;
@@ -16,8 +15,6 @@ use crate::state::BackgroundFile;
 
 const FILE: &str = "ruled-callers";
 
-/// Call this after the socket for a handover is bound. The standby of 0.10.0 closes its port for a moment if
-/// that socket is newer than the file.
 pub(super) fn save(config: &Config) {
     let Some(directory) = config.kubernetes_tls.as_ref().map(|tls| &tls.state_directory) else { return };
     if let Err(error) = write(directory, &config.policy) {
@@ -29,11 +26,9 @@ pub(super) fn save(config: &Config) {
     }
 }
 
-/// Writes the file, and sets its time of modification even if its content is the same.
 fn write(directory: &Path, policy: &Policy) -> io::Result<()> {
     let text = serde_json::json!(subjects(policy)).to_string();
-    update_file(directory, FILE, &text, 0o600)?;
-    File::open(directory.join(FILE))?.set_modified(SystemTime::now())
+    update_file(directory, FILE, &text, 0o600)
 }
 
 /// Whether a server has saved its rules.

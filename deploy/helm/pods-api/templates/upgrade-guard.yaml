@@ -12,9 +12,7 @@
 {{- if eq .name "ca" }}{{ $secret = (.secret).secretName | default "" }}{{ end }}
 {{- end }}
 {{- $role := lookup "rbac.authorization.k8s.io/v1" "ClusterRole" "" "pods-api" }}
-{{- /* A stored ClusterRole without the annotation has the namespaces only for moved agents. */}}
-{{- $hasNamespaces := contains "namespaces" (toJson $role.rules) | toString }}
-{{- $hadAgents := eq (dig "metadata" "annotations" "pods-api/agents-enabled" $hasNamespaces $role) "true" }}
+{{- $hadAgents := eq (dig "metadata" "annotations" "pods-api/agents-enabled" "false" $role) "true" }}
 
 {{- /* Why all moved pods would be cut off. */}}
 {{- $cause := "" }}
