@@ -69,6 +69,8 @@ pub(crate) struct Config {
     pub upstream: Option<PathBuf>,
     /// The kubeconfig for the API server. `None` to search for credentials.
     pub kubeconfig: Option<PathBuf>,
+    /// Whether to read pods and the Node as the node.
+    pub impersonates_node: bool,
     /// The directory for saved pods. `None` to save none.
     pub state_directory: Option<PathBuf>,
     /// The sockets on which to look for a container runtime. `None` if this source is not used.

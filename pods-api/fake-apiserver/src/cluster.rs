@@ -316,6 +316,11 @@ impl Received {
         self.head.headers.get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")
     }
 
+    /// The user that it impersonates.
+    pub fn impersonated_user(&self) -> Option<&str> {
+        self.head.headers.get("impersonate-user")?.to_str().ok()
+    }
+
     /// Whether it creates a review of permissions.
     pub fn is_review(&self) -> bool {
         self.target.starts_with("/apis/authorization.k8s.io/")

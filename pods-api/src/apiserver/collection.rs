@@ -12,8 +12,8 @@ use self::page_splitter::PageSplitter;
 use super::request::{ACCEPT_PODS, RESPONSE_TIMEOUT, ResponseBody};
 use super::response::{ListPage, read_event, read_page};
 use super::{
-    ApiServerError, EventSplitter, MalformedResponse, MediaType, Requests, ResourceVersion, WatchEvent,
-    encode,
+    ApiServerError, EventSplitter, Identity, MalformedResponse, MediaType, Requests, ResourceVersion,
+    WatchEvent, encode,
 };
 use crate::util::memory::{ListBudget, ListLimit};
 
@@ -32,9 +32,29 @@ pub(crate) trait Object {
 
 type Decode<T> = Box<dyn Fn(MediaType, &Bytes) -> Result<Option<T>, MalformedResponse> + Send + Sync>;
 
+/// The resources that pods-api lists and watches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Pods,
+    Nodes,
+    Namespaces,
+}
+
+impl Resource {
+    /// The name in paths and in RBAC rules.
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Pods => "pods",
+            Self::Nodes => "nodes",
+            Self::Namespaces => "namespaces",
+        }
+    }
+}
+
 /// The objects of one resource that a field selector selects.
 pub(crate) struct Collection<T> {
-    pub(crate) resource: &'static str,
+    pub(crate) resource: Resource,
+    pub(crate) identity: Identity,
     pub(crate) list_limit: ListLimit,
     /// The value of the selector: the node of pods, or the name of another object. `None` for all objects.
     pub(crate) selected: Option<String>,
@@ -68,7 +88,7 @@ impl<T: Object> Collection<T> {
     /// Only the watch cache has an index of pods by node, so pods are listed from there. Other collections
     /// can be large, and only etcd serves them in pages.
     pub(super) fn is_listed_from_cache(&self) -> bool {
-        self.resource == "pods"
+        self.resource == Resource::Pods
     }
 
     /// Lists the objects. Also returns the watch that continues the list, if the list was a streaming one.
@@ -212,19 +232,19 @@ impl<T: Object> Collection<T> {
 
     async fn get(&self, api: &Requests, verb: &str, query: &str) -> Result<ResponseBody, ApiServerError> {
         // The API server allows a kubelet's credentials only these selectors.
-        let is_of_pods = self.resource == "pods";
+        let is_of_pods = self.resource == Resource::Pods;
         let field = if is_of_pods { "spec.nodeName" } else { "metadata.name" };
         let selector = match &self.selected {
             Some(value) => format!("fieldSelector={field}%3D{}&", encode(value)),
             None => String::new(),
         };
-        let target = format!("/api/v1/{}?{selector}{query}", self.resource);
-        let action = format!("{verb} {}", self.resource);
+        let target = format!("/api/v1/{}?{selector}{query}", self.resource.as_str());
+        let action = format!("{verb} {}", self.resource.as_str());
         if is_of_pods {
-            return api.get(&target, ACCEPT_PODS, &action).await;
+            return api.get(&self.identity, &target, ACCEPT_PODS, &action).await;
         }
         // Each node lists all namespaces of the cluster, but only its own pods.
-        api.get_objects(&target, verb == "list", &action).await
+        api.get_objects(&self.identity, &target, verb == "list", &action).await
     }
 }
 

@@ -63,7 +63,7 @@ pub(crate) enum CredentialsError {
     Unusable { origin: String, reason: String },
     /// The node has no usable credentials, and the user specified none.
     #[error(
-        "{searched}; set --kubeconfig PATH, or run in the cluster with the service account in deploy/kubernetes"
+        "{searched}; set --kubeconfig PATH, or run in the cluster with a service account, as the chart does"
     )]
     NotFound {
         /// Where the server has searched for credentials, and why it cannot use those that exist.

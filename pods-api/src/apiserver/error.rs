@@ -4,6 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use super::response::{ApiStatus, MalformedResponse, ResourceVersion};
+use super::{IMPERSONATION_ADVICE, Identity};
 use crate::pod::NodeName;
 use crate::util::causes::{self, with_causes};
 use crate::util::memory::ListTooLarge;
@@ -29,8 +30,8 @@ pub(crate) enum ApiServerError {
         .origin.as_ref().map(|origin| format!(": {origin}")).unwrap_or_default()
     )]
     Unauthorized { status: ApiStatus, origin: Option<String> },
-    #[error("not allowed to {action}: {}; {}", .status.message, advice(.status))]
-    Forbidden { action: String, status: ApiStatus },
+    #[error("not allowed to {action}: {}; {}", .status.message, advice(.identity, .status))]
+    Forbidden { action: String, identity: Identity, status: ApiStatus },
     /// The API server no longer has the requested version, or does not have it yet.
     #[error("the API server does not have the requested version: {0}")]
     Gone(String),
@@ -51,6 +52,9 @@ pub(crate) enum ApiServerError {
     OlderVersion { known: ResourceVersion, received: ResourceVersion },
     #[error("the cluster has no node {name}; set the node's name with --node-name{}", suggestion(.similar))]
     UnknownNode { name: NodeName, similar: Vec<String> },
+    /// The API server has let the token impersonate this node, so the name is right.
+    #[error("the cluster has no node {0}; restart the kubelet, so that it registers the node again")]
+    UnregisteredNode(NodeName),
 }
 
 /// Why a connection ended.
@@ -122,7 +126,8 @@ impl ApiServerError {
             Self::Credentials(_)
             | Self::Unauthorized { .. }
             | Self::Forbidden { .. }
-            | Self::UnknownNode { .. } => RestartReason::Denied,
+            | Self::UnknownNode { .. }
+            | Self::UnregisteredNode(_) => RestartReason::Denied,
             Self::Unreachable(_) | Self::Timeout(_) | Self::Incomplete => RestartReason::Unreachable,
             Self::Silent(_) => RestartReason::Silent,
             Self::Closed => RestartReason::Closed,
@@ -166,7 +171,10 @@ impl ApiServerError {
 }
 
 /// Says how to fix a missing permission.
-fn advice(status: &ApiStatus) -> &'static str {
+fn advice(identity: &Identity, status: &ApiStatus) -> &'static str {
+    if identity.is_node() {
+        return IMPERSONATION_ADVICE;
+    }
     // The message contains the user name. The names of kubelets have this prefix.
     if status.message.contains("\"system:node:") {
         "a kubelet's credentials are only valid for its own node; set the node's name with --node-name"

@@ -13,7 +13,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Availability, Connect, Health, Verdict};
+use super::{Availability, Connect, Health, Identity, Verdict};
+use crate::pod::NodeName;
 use crate::util::causes::with_causes;
 use crate::util::connector::{AnonymousConnector, HttpVersion};
 use crate::util::lock;
@@ -33,6 +34,8 @@ const CONNECTOR_LIFETIME: Duration = Duration::from_secs(10);
 pub(crate) struct HealthMonitor {
     /// Creates a client with the credentials of pods-api.
     pub(crate) client: Connect<Client>,
+    /// `--impersonate-node`.
+    impersonates_node: bool,
     connect_anonymously: Connect<AnonymousConnector>,
     /// The last connector, and when it was found to be current.
     anonymous: Mutex<Option<(AnonymousConnector, Instant)>>,
@@ -51,6 +54,7 @@ impl HealthMonitor {
     pub(crate) fn new(client: Connect<Client>, connect_anonymously: Connect<AnonymousConnector>) -> Self {
         Self {
             client,
+            impersonates_node: false,
             connect_anonymously,
             anonymous: Mutex::default(),
             demand: Notify::new(),
@@ -59,6 +63,15 @@ impl HealthMonitor {
             running: tokio::sync::Mutex::default(),
             availability: watch::Sender::default(),
         }
+    }
+
+    pub(crate) fn impersonating_node(self, impersonates_node: bool) -> Self {
+        Self { impersonates_node, ..self }
+    }
+
+    /// The identity with which [`HealthMonitor::client`] reads the pods of `node` and its Node.
+    pub(crate) fn identity_on(&self, node: &NodeName) -> Identity {
+        Identity::on(node, self.impersonates_node)
     }
 
     /// The result of the last check.

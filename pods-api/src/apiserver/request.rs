@@ -21,7 +21,7 @@ use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::credentials::{CredentialsUnavailable, KeepsConnection, RejectedCredentials};
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
-use super::{ApiServerError, ConnectError, Health, retry_after};
+use super::{ApiServerError, ConnectError, Health, Identity, retry_after};
 
 /// The `Accept` header for pods. Some servers and proxies only support JSON.
 pub(super) const ACCEPT_PODS: &str = "application/vnd.kubernetes.protobuf,application/json;q=0.9";
@@ -82,28 +82,31 @@ impl Requests {
     /// Reads a whole response in JSON, up to `limit` bytes. See [`Requests::get`].
     pub(crate) async fn read(
         &self,
+        identity: &Identity,
         target: &str,
         action: &str,
         limit: usize,
     ) -> Result<Bytes, ApiServerError> {
-        self.get(target, ACCEPT_JSON, action).await?.read_to_end(limit).await
+        self.get(identity, target, ACCEPT_JSON, action).await?.read_to_end(limit).await
     }
 
     /// Requests `target`, a path with its query. If the permission is missing, the error contains `action`,
     /// such as "list pods".
     pub(crate) async fn get(
         &self,
+        identity: &Identity,
         target: &str,
         accept: &'static str,
         action: &str,
     ) -> Result<ResponseBody, ApiServerError> {
-        self.open(Request::get(target).header(ACCEPT, accept), action).await
+        self.open(identity, Request::get(target).header(ACCEPT, accept), action).await
     }
 
     /// Like [`Requests::get`], for a list or a watch of the Node or of namespaces in JSON. With
     /// `asks_for_gzip`, the API server compresses a response from 128 KiB on.
     pub(super) async fn get_objects(
         &self,
+        identity: &Identity,
         target: &str,
         asks_for_gzip: bool,
         action: &str,
@@ -112,10 +115,16 @@ impl Requests {
         if asks_for_gzip {
             request = request.header(ACCEPT_ENCODING, "gzip");
         }
-        self.open(request, action).await
+        self.open(identity, request, action).await
     }
 
-    async fn open(&self, request: Builder, action: &str) -> Result<ResponseBody, ApiServerError> {
+    async fn open(
+        &self,
+        identity: &Identity,
+        request: Builder,
+        action: &str,
+    ) -> Result<ResponseBody, ApiServerError> {
+        let request = identity.apply(request);
         let (head, body) = within(RESPONSE_TIMEOUT, self.send(request)).await??.into_parts();
         let content_type =
             head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -129,8 +138,8 @@ impl Requests {
             None if is_ok => {
                 Err(MalformedResponse::new(format!("its content type is {content_type:?}")).into())
             }
-            Some(body) => Err(response_error(&head, body.into_status().await, action)),
-            None => Err(response_error(&head, ApiStatus::default(), action)),
+            Some(body) => Err(response_error(&head, body.into_status().await, identity, action)),
+            None => Err(response_error(&head, ApiStatus::default(), identity, action)),
         }
     }
 
@@ -202,7 +211,7 @@ async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Result<T
 }
 
 /// Returns the error for a response other than 200. `status` is from its body, and can be empty.
-fn response_error(head: &Parts, mut status: ApiStatus, action: &str) -> ApiServerError {
+fn response_error(head: &Parts, mut status: ApiStatus, identity: &Identity, action: &str) -> ApiServerError {
     let code = head.status;
     status.code = code.as_u16();
     if status.message.is_empty() {
@@ -216,7 +225,9 @@ fn response_error(head: &Parts, mut status: ApiStatus, action: &str) -> ApiServe
             let origin = head.extensions.get().map(|RejectedCredentials(origin)| origin.clone());
             ApiServerError::Unauthorized { status, origin }
         }
-        StatusCode::FORBIDDEN => ApiServerError::Forbidden { action: action.to_owned(), status },
+        StatusCode::FORBIDDEN => {
+            ApiServerError::Forbidden { action: action.to_owned(), identity: identity.clone(), status }
+        }
         _ => ApiServerError::Refused { status, retry_after: retry_after(&head.headers) },
     }
 }

@@ -35,6 +35,8 @@ pub(super) type ApiServerAddress = Arc<ArcCell<Option<String>>>;
 /// can join its cluster after this server has started.
 pub(super) struct ApiServerAccess {
     discovery: Discovery,
+    /// `--impersonate-node`.
+    impersonates_node: bool,
     /// Locked on threads for blocking calls, also while a credential plugin runs.
     credentials: Mutex<Result<Credentials, CredentialsError>>,
     /// The last connector without credentials. The thread `credentials` writes it, and `http` reads it.
@@ -63,6 +65,7 @@ impl ApiServerAccess {
         };
         Ok(Arc::new(Self {
             discovery,
+            impersonates_node: config.impersonates_node,
             credentials: Mutex::new(found),
             last_connector: Mutex::default(),
             runtime: OnceLock::new(),
@@ -87,7 +90,9 @@ impl ApiServerAccess {
 
     pub(super) fn monitor(self: Arc<Self>) -> Arc<HealthMonitor> {
         let client = self.clone().client();
-        Arc::new(HealthMonitor::new(client, Arc::new(move || Box::pin(self.clone().connector()))))
+        let impersonates_node = self.impersonates_node;
+        let monitor = HealthMonitor::new(client, Arc::new(move || Box::pin(self.clone().connector())));
+        Arc::new(monitor.impersonating_node(impersonates_node))
     }
 
     pub(super) fn authenticator(self: Arc<Self>, state: &Path) -> Result<Authenticator, AppError> {

@@ -91,9 +91,6 @@ pub(super) fn check(hub: &MetadataHub) -> Option<ReadinessCheck> {
         lines.push(match status.state() {
             State::Current => format!("{subject} current"),
             State::Outdated => format!("{subject} possibly outdated: {reason}"),
-            State::Forbidden => {
-                format!("{subject} not known: {reason}, as the ClusterRole in deploy/kubernetes does")
-            }
             _ => format!("{subject} not known: {reason}"),
         });
         if status.state() != State::Current {

@@ -55,7 +55,11 @@ impl SourceChecks<'_> {
             Some(address) => format!("{address}: {}", report.summary(self.now)),
             None => report.summary(self.now),
         };
-        self.check(SourceId::ApiServer, report.works(), detail)
+        let check = self.check(SourceId::ApiServer, report.works(), detail);
+        if report.is_impersonation_refused() {
+            return ReadinessCheck { state: CheckState::Failed, ..check };
+        }
+        check
     }
 
     fn upstream(&self, report: &UpstreamReport) -> ReadinessCheck {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::AppError;
 use super::api_server::ApiServerAddress;
 use super::node::LocalNode;
+use crate::apiserver::Identity;
 use crate::config::Config;
 use crate::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
 use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
@@ -250,6 +251,7 @@ fn start_api_server(
         readings: store.node_readings.clone(),
     });
     let api_config = ApiServerConfig {
+        identity: Identity::on(&node.name, config.impersonates_node),
         served: store.snapshots(),
         pool: node.pool,
         saved_pods: node.saved_pods,

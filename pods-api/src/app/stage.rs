@@ -84,9 +84,13 @@ impl SharedStage {
         let failed: Vec<_> =
             checks.filter(|check| check.state == CheckState::Failed).map(|check| &*check.name).collect();
         match self.get() {
-            Stage::Waiting | Stage::Replaced => probe::READY.to_owned(),
+            // The other checks can fail because the running server still has the sockets.
+            Stage::Waiting if !failed.iter().any(|name| name.starts_with("source/")) => {
+                probe::READY.to_owned()
+            }
+            Stage::Replaced => probe::READY.to_owned(),
             Stage::Serving if failed.is_empty() => probe::READY.to_owned(),
-            Stage::Serving => failed.join(", "),
+            Stage::Waiting | Stage::Serving => failed.join(", "),
             Stage::Starting => "its start: it has no sockets yet, and its log shows why".to_owned(),
         }
     }

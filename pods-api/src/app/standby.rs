@@ -34,6 +34,7 @@ use super::{AppError, CHECK_INTERVAL, admin, descriptors, saved_rules};
 use crate::access::Policy;
 use crate::api::kubernetes::CertificateAuthority;
 use crate::api::kubernetes::network::StandbyConnections;
+use crate::apiserver::Identity;
 use crate::config::{Config, KubernetesTls};
 use crate::proxy::AgentProxy;
 use crate::state::{self, AUTHORITY_DIRECTORY};
@@ -98,7 +99,8 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
         tracing::warn!(arguments = ?unknown, "ignored unknown arguments; the server does not start with them");
     }
 
-    let status = Arc::new(StandbyStatus::default());
+    let identity = Identity::on(&node.name, config.impersonates_node);
+    let status = Arc::new(StandbyStatus::new(identity.clone()));
     let admin_port = config.admin.map(admin::Port::new);
     if let Some(port) = &admin_port {
         serve_admin(port.clone(), status.clone())?;
@@ -107,7 +109,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
     let admin = admin_port.map(|port| tracing::field::display(port.0.address()));
     info!(version = env!("CARGO_PKG_VERSION"), admin, node = %node.name, "serving");
 
-    let mut contact = contact::watch(access.clone().client(), &node.name);
+    let mut contact = contact::watch(access.clone().client(), identity, &node.name);
     let mut standby = Standby { config, tls, unknown, node, access, takeover: None, failure: None };
     let mut listeners = StandbyListeners::new(tls);
     crate::util::scheduling::ask_for_short_slice();

@@ -89,6 +89,10 @@ pub struct ServeArgs {
     /// host name in lower case]
     #[arg(long, env = "PODS_API_NODE_NAME", value_name = "NAME", help_heading = SOURCES)]
     pub(super) node_name: Option<String>,
+    /// Read pods and the Node as the user system:node:NAME, so that the service account needs no permission
+    /// for other nodes. Needs constrained impersonation, which Kubernetes has from 1.36 on
+    #[arg(long, env = "PODS_API_IMPERSONATE_NODE", help_heading = SOURCES)]
+    pub(super) impersonate_node: bool,
     /// Directory of static pod manifests, or one manifest [default: staticPodPath in the kubelet's
     /// configuration, else /etc/kubernetes/manifests, or the directory of k3s or RKE2]
     #[arg(long, env = "PODS_API_MANIFESTS", value_name = "PATH", help_heading = SOURCES)]

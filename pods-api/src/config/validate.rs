@@ -90,6 +90,7 @@ impl ServeArgs {
             sources,
             names_api_server,
             kubeconfig: self.kubeconfig.map(absolute),
+            impersonates_node: self.impersonate_node,
             runtime_events: self.runtime_events,
             outage_probes: self.outage_probes,
             require,

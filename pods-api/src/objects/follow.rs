@@ -10,8 +10,8 @@ use super::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, b
 use super::object::ClusterObject;
 use super::{ObjectCache, ObjectKind};
 use crate::apiserver::{
-    ApiServerError, Collection, Event, Health, HealthMonitor, MalformedResponse, Object, Reflector,
-    ResourceVersion, RestartReason,
+    ApiServerError, Collection, Event, Health, HealthMonitor, IMPERSONATION_ADVICE, Identity,
+    MalformedResponse, Object, Reflector, Resource, ResourceVersion, RestartReason,
 };
 use crate::pod::{ArcCell, ClusterFacts, NodeUid, PodFeed, Revision, Snapshot};
 use crate::util::memory::ListLimit;
@@ -24,7 +24,7 @@ impl ObjectCache {
         facts: watch::Receiver<ClusterFacts>,
         pods: &ArcCell<Snapshot>,
     ) {
-        let collection = self.collection_once_used().await;
+        let collection = self.collection_once_used(api_server).await;
         self.restore().await;
         tokio::join!(
             api_server.run(),
@@ -100,26 +100,34 @@ impl ObjectCache {
 
     fn problem_of(&self, error: &ApiServerError) -> FollowProblem {
         let is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
-        let reason = if is_forbidden {
-            format!("this server may not list and watch {}; grant it these verbs", self.kind.resource())
-        } else {
-            error.to_string()
+        let reason = match error {
+            ApiServerError::Forbidden { identity: Identity::Node(_), .. } => {
+                format!("this server may not list and watch its Node; {IMPERSONATION_ADVICE}")
+            }
+            ApiServerError::Forbidden { .. } => {
+                format!("this server may not list and watch {}; grant it these verbs", self.kind.resource())
+            }
+            _ => error.to_string(),
         };
         FollowProblem { reason, is_forbidden }
     }
 
     /// Waits until a client asks for the objects. Returns what to list and watch.
-    async fn collection_once_used(&self) -> Collection<Arc<ClusterObject>> {
+    async fn collection_once_used(&self, api_server: &HealthMonitor) -> Collection<Arc<ClusterObject>> {
         let mut cached = self.cached.subscribe();
         let _ = cached.wait_for(|cached| cached.state != ObjectsState::Unused).await;
 
         // Of the Nodes, only the own one is selected, by its name. All namespaces are watched.
-        let selected = match self.kind {
-            ObjectKind::Node => Some(cached.borrow().node.clone()),
-            ObjectKind::Namespace => None,
+        let (resource, identity, selected) = match self.kind {
+            ObjectKind::Node => {
+                let name = cached.borrow().node.clone();
+                (Resource::Nodes, api_server.identity_on(&name.as_str().into()), Some(name))
+            }
+            ObjectKind::Namespace => (Resource::Namespaces, Identity::Own, None),
         };
         Collection {
-            resource: self.kind.resource(),
+            resource,
+            identity,
             list_limit: ListLimit::default(),
             selected,
             // An unchanged object shares its memory with the cached one.

@@ -138,29 +138,33 @@ impl AgentProxy {
     /// Asks the API server's watch cache first, because it also answers while etcd is down. That cache can
     /// lack a new pod, so only a consistent read shows that a pod is not on this node.
     async fn look_up(&self, token: &ServiceAccountToken<'_>) -> Result<SourcePod, LookupError> {
-        match self.get_pod(token, "?resourceVersion=0").await {
+        match self.get_pod(token, "&resourceVersion=0").await {
             Err(LookupError::NotOnNode) => self.get_pod(token, "").await,
             result => result,
         }
     }
 
     /// Gets the pod of a token from the API server, and checks that it has the token's UID and is on this
-    /// node. `query` is empty, or the query of the URL with its `?`.
+    /// node. `query` is empty, or more parameters of the URL, each with its `&`.
     ///
     /// Returns the pod with only the fields that decide what it may see: its identity, node and service
     /// account, and the label [`VIEW_LABEL`].
     async fn get_pod(&self, token: &ServiceAccountToken<'_>, query: &str) -> Result<SourcePod, LookupError> {
         let [namespace, name] = token.pod_name.each_ref().map(String::as_str);
-        let target = format!("/api/v1/namespaces/{}/pods/{}{query}", encode(namespace), encode(name));
-        let response =
-            Requests::connect(&self.api_server.client).await?.read(&target, "get pods", MAX_POD_BYTES).await;
-        let text = match response {
-            Ok(text) => text,
-            Err(error) if error.code() == Some(404) => return Err(LookupError::NotOnNode),
-            Err(error) => return Err(LookupError::NoAnswer(error.to_string(), error.retry_after())),
-        };
+        // This is a list, because a node gets 403 for the get of a foreign, a deleted and a very new pod alike.
+        let target = format!(
+            "/api/v1/namespaces/{}/pods?fieldSelector=spec.nodeName%3D{},metadata.name%3D{}{query}",
+            encode(namespace),
+            encode(self.node_name.as_str()),
+            encode(name)
+        );
+        let identity = self.api_server.identity_on(&self.node_name);
+        let requests = Requests::connect(&self.api_server.client).await?;
+        let response = requests.read(&identity, &target, "list pods", MAX_POD_BYTES).await;
+        let text = response.map_err(|error| LookupError::NoAnswer(error.to_string(), error.retry_after()))?;
 
-        let pod: Value = serde_json::from_slice(&text)?;
+        let list: Value = serde_json::from_slice(&text)?;
+        let pod = &list["items"][0];
         let metadata = &pod["metadata"];
         let spec = &pod["spec"];
         if metadata["uid"] != token.pod.as_str() || spec["nodeName"] != self.node_name.as_str() {

@@ -283,7 +283,7 @@ fn error_describes_the_search_and_the_fix() {
         "KUBERNETES_SERVICE_HOST is not set",
         "no kubeconfig of a kubelet",
         "set --kubeconfig PATH",
-        "deploy/kubernetes",
+        "with a service account",
     ] {
         assert!(nothing.contains(part), "{part}: {nothing}");
     }

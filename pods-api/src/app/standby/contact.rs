@@ -9,7 +9,7 @@ use kube_client::Client;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::apiserver::{ApiServerError, Backoff, Connect, Requests, encode};
+use crate::apiserver::{ApiServerError, Backoff, Connect, IMPERSONATION_ADVICE, Identity, Requests, encode};
 use crate::pod::NodeName;
 use crate::util::supervisor::supervised;
 
@@ -29,7 +29,11 @@ pub(super) struct Contact {
 }
 
 /// Starts the checks on the current runtime. The receiver is notified when their result changes.
-pub(super) fn watch(connect: Connect<Client>, node: &NodeName) -> watch::Receiver<Contact> {
+pub(super) fn watch(
+    connect: Connect<Client>,
+    identity: Identity,
+    node: &NodeName,
+) -> watch::Receiver<Contact> {
     // No pod can have this name, so the answer is an empty list from the API server's cache. A kubelet may
     // ask this, too.
     let node = encode(node.as_str());
@@ -37,7 +41,8 @@ pub(super) fn watch(connect: Connect<Client>, node: &NodeName) -> watch::Receive
         format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{node},metadata.name%3D-");
     let problem = Some("waiting for the first answer of the API server".to_owned());
     let (sender, receiver) = watch::channel(Contact { has_reached: false, problem });
-    tokio::spawn(supervised("contact", repeat(sender, move || ask(connect.clone(), target.clone()))));
+    let check = move || ask(connect.clone(), identity.clone(), target.clone());
+    tokio::spawn(supervised("contact", repeat(sender, check)));
     receiver
 }
 
@@ -79,15 +84,17 @@ fn problem_of(error: &ApiServerError) -> Option<String> {
         Some(code) => format!("it answers {code}"),
         None => error.to_string(),
     };
-    Some(format!(
-        "cannot list pods at the API server: {reason}; check the chart's apiServer.host and the ClusterRole \
-         pods-api-standby"
-    ))
+    let advice = match error {
+        ApiServerError::Forbidden { identity: Identity::Node(_), .. } => IMPERSONATION_ADVICE,
+        ApiServerError::Forbidden { .. } => "check the ClusterRole pods-api-standby",
+        _ => "check the chart's apiServer.host, and the standby's service account",
+    };
+    Some(format!("cannot list pods at the API server: {reason}; {advice}"))
 }
 
-async fn ask(connect: Connect<Client>, target: String) -> Result<(), ApiServerError> {
+async fn ask(connect: Connect<Client>, identity: Identity, target: String) -> Result<(), ApiServerError> {
     let requests = Requests::connect(&connect).await?;
-    let answer = timeout(TIMEOUT, requests.read(&target, "list pods", MAX_ANSWER_BYTES)).await;
+    let answer = timeout(TIMEOUT, requests.read(&identity, &target, "list pods", MAX_ANSWER_BYTES)).await;
     match answer {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(error),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use prometheus_client::registry::Registry;
 
+use crate::apiserver::Identity;
 use crate::app::{metrics, own_delays};
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
 use crate::util::commit::commit;
@@ -27,6 +28,8 @@ pub(super) enum StandbyState {
 /// The last state, and the problems despite which the standby is ready. The main thread writes them, and the
 /// thread `probe` reads them, too.
 pub(super) struct StandbyStatus {
+    /// As whom the standby reads pods.
+    identity: Identity,
     last: Mutex<LastCheck>,
     /// The start of the process, until it has seen the server or [`START_TIME`] is over.
     starting_since: Mutex<Option<Instant>>,
@@ -49,6 +52,15 @@ impl StandbyState {
 }
 
 impl StandbyStatus {
+    pub(super) fn new(identity: Identity) -> Self {
+        let state = StandbyState::Unable("not started yet".to_owned());
+        Self {
+            identity,
+            last: Mutex::new(LastCheck { state, problems: Vec::new() }),
+            starting_since: Some(Instant::now()).into(),
+        }
+    }
+
     /// Records the result of a check, and logs what is new in it. Nothing is a warning during the start. When
     /// the start ends, everything counts as new, so that what remains gets its warning.
     pub(super) fn set(&self, state: StandbyState, problems: Vec<String>) {
@@ -95,16 +107,6 @@ impl StandbyStatus {
     }
 }
 
-impl Default for StandbyStatus {
-    fn default() -> Self {
-        let state = StandbyState::Unable("not started yet".to_owned());
-        Self {
-            last: Mutex::new(LastCheck { state, problems: Vec::new() }),
-            starting_since: Some(Instant::now()).into(),
-        }
-    }
-}
-
 impl ReportStatus for StandbyStatus {
     fn status(&self) -> ServerStatus {
         let version = env!("CARGO_PKG_VERSION").to_owned();
@@ -115,7 +117,8 @@ impl ReportStatus for StandbyStatus {
             _ if last.problems.is_empty() => CheckState::Ok,
             _ => CheckState::Degraded,
         };
-        let mut detail = format!("version {version}; {}", last.state.describe());
+        let mut detail =
+            format!("version {version}; {}; {}", last.state.describe(), self.identity.describe());
         for problem in &last.problems {
             detail += &format!("\n    {problem}");
         }

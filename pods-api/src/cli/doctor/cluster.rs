@@ -27,6 +27,30 @@ const PAGE_PODS: u32 = 200;
 /// The most pods that one message names.
 const MAX_NAMED: usize = 20;
 
+/// What the check says if it runs with the token of a narrow service account.
+const WITHOUT_PERMISSION: &str = "not checked, because this token may not list the pods of other nodes: \
+    whether each node with moved pods has a server, and whether the servers of other nodes start; \
+    docs/problems.md has the commands, under \"Check the whole cluster\"";
+
+/// Why the pods of the cluster are not known.
+#[derive(Debug, thiserror::Error)]
+enum ListError {
+    /// The API server has answered 403.
+    #[error("{0}")]
+    Forbidden(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<kube_client::Error> for ListError {
+    fn from(error: kube_client::Error) -> Self {
+        match &error {
+            kube_client::Error::Api(status) if status.code == 403 => Self::Forbidden(with_causes(&error)),
+            _ => Self::Other(with_causes(&error)),
+        }
+    }
+}
+
 /// Whether this runs in a pod of pods-api that can serve agents.
 pub(super) fn is_in_pod_with_listener() -> bool {
     ["KUBERNETES_SERVICE_HOST", "PODS_API_KUBERNETES_LISTEN"]
@@ -41,6 +65,7 @@ pub(super) async fn check() -> ReadinessCheck {
             (CheckState::Ok, "each node with moved pods has a server".to_owned())
         }
         Ok(Ok(problems)) => (CheckState::Degraded, shortened(problems).join("\n    ")),
+        Ok(Err(ListError::Forbidden(_))) => (CheckState::Ok, WITHOUT_PERMISSION.to_owned()),
         Ok(Err(error)) => (CheckState::Ok, format!("not checked: {error}")),
         Err(_) => {
             (CheckState::Ok, format!("not checked: listing the pods takes more than {} s", TIMEOUT.as_secs()))
@@ -64,7 +89,7 @@ pub(super) async fn refuse_moved_pods(
     Err(ClientError::MovedPods(format!("{problem}\n{advice}")))
 }
 
-async fn problems() -> Result<Vec<String>, String> {
+async fn problems() -> Result<Vec<String>, ListError> {
     let client = client()?;
     let mut problems = Vec::new();
     let mut served = BTreeSet::new();
@@ -86,7 +111,10 @@ async fn problems() -> Result<Vec<String>, String> {
 }
 
 /// Returns the name and the node of each injected pod that has not finished, and is not part of the release.
-async fn moved_pods(client: &Client, removed_release: Option<&str>) -> Result<Vec<(String, String)>, String> {
+async fn moved_pods(
+    client: &Client,
+    removed_release: Option<&str>,
+) -> Result<Vec<(String, String)>, ListError> {
     let mut pods = Vec::new();
     visit_pods(client, VIEW_LABEL, |pod| {
         let metadata = &pod["metadata"];
@@ -114,14 +142,15 @@ async fn moved_pods(client: &Client, removed_release: Option<&str>) -> Result<Ve
     Ok(staying)
 }
 
-async fn visit_pods(client: &Client, labels: &str, mut visit: impl FnMut(&Value)) -> Result<(), String> {
+async fn visit_pods(client: &Client, labels: &str, mut visit: impl FnMut(&Value)) -> Result<(), ListError> {
     let mut options = ListParams::default()
         .labels(labels)
         .fields("status.phase!=Succeeded,status.phase!=Failed")
         .limit(PAGE_PODS);
     loop {
-        let request = Request::new("/api/v1/pods").list(&options).map_err(|error| with_causes(&error))?;
-        let page: Value = client.request(request).await.map_err(|error| with_causes(&error))?;
+        let request =
+            Request::new("/api/v1/pods").list(&options).map_err(kube_client::Error::BuildRequest)?;
+        let page: Value = client.request(request).await?;
         for pod in page["items"].as_array().into_iter().flatten() {
             visit(pod);
         }
@@ -132,11 +161,11 @@ async fn visit_pods(client: &Client, labels: &str, mut visit: impl FnMut(&Value)
     }
 }
 
-fn client() -> Result<Client, String> {
+fn client() -> Result<Client, ListError> {
     let discovery = Discovery::new(std::env::var_os("PODS_API_KUBECONFIG").map(Into::into));
     Credentials::find(&discovery)
         .and_then(|mut credentials| credentials.client())
-        .map_err(|error| with_causes(&error))
+        .map_err(|error| ListError::Other(with_causes(&error)))
 }
 
 fn text(value: &Value) -> String {

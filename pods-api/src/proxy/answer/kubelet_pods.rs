@@ -51,10 +51,11 @@ impl Exchange<'_> {
             format!("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3D{}", self.proxy.node_name);
         // Read the whole list before sending it. A slow client would otherwise block the connection on which
         // the standby looks up its callers.
+        let identity = self.proxy.api_server.identity_on(&self.proxy.node_name);
         let read_list = async {
             Requests::connect(&self.proxy.api_server.client)
                 .await?
-                .read(&target, "list pods", MAX_LIST_BYTES)
+                .read(&identity, &target, "list pods", MAX_LIST_BYTES)
                 .await
         };
         let result = read_list.await;

@@ -25,7 +25,7 @@ async fn caller_is_found_with_one_request_while_etcd_is_down() {
     server.cluster().put("pods", web("web"));
     server.cluster().lacks_etcd = 0..usize::MAX;
     assert_eq!(find_web(&server).await, Ok(()));
-    assert_eq!(server.count(POD), 1);
+    assert_eq!(server.count("metadata.name%3Dweb"), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::config::ApiServerConfig;
 use super::response::as_protobuf;
-use crate::apiserver::{Collection, MalformedResponse, Object, ResourceVersion};
+use crate::apiserver::{Collection, MalformedResponse, Object, Resource, ResourceVersion};
 use crate::pod::{Namespace, PodName, PodUid, Snapshot, SourcePod, has_kubelet_status};
 use crate::source::kubelet_annotations;
 use crate::wire::annotations::{CONFIG_MIRROR, CONFIG_SOURCE};
@@ -66,7 +66,8 @@ pub(super) fn pods_of_node(config: &ApiServerConfig) -> Collection<ApiPod> {
     };
 
     Collection {
-        resource: "pods",
+        resource: Resource::Pods,
+        identity: config.identity.clone(),
         list_limit: config.list_limit.clone(),
         selected: Some(config.node_name.to_string()),
         decode: Box::new(decode),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::NodeReadinessLink;
+use crate::apiserver::Identity;
 use crate::pod::{ArcCell, ClusterFacts, NodeName, PodPool, Snapshot, Undecodable};
 use crate::state::SavedPods;
 use crate::util::memory::ListLimit;
@@ -14,6 +15,8 @@ use crate::util::memory::ListLimit;
 pub(crate) struct ApiServerConfig {
     /// The name of this node's Node object.
     pub node_name: NodeName,
+    /// As whom the source reads the pods and the Node.
+    pub identity: Identity,
     /// The pods that an earlier process saved.
     pub saved_pods: Option<SavedPods>,
     /// The served pods. A spec that they have needs no check.
@@ -37,6 +40,7 @@ impl ApiServerConfig {
     pub(crate) fn new(node_name: NodeName) -> Self {
         Self {
             node_name,
+            identity: Identity::Own,
             saved_pods: None,
             served: Arc::default(),
             pool: Arc::default(),

@@ -68,7 +68,7 @@ pub(crate) fn follow(
 ) -> (Arc<ArcCell<ApiServerReport>>, impl Future<Output = ()> + Send) {
     let mut reflector = Reflector::new(connect, pods_of_node(&config));
     let started = Instant::now();
-    let report = ApiServerReport::new(started.into());
+    let report = ApiServerReport::new(config.identity.clone(), started.into());
     let status = Arc::new(ArcCell::new(report.clone()));
     let mut source = PodSource {
         config,
@@ -207,7 +207,9 @@ impl<S: FnMut(Update)> PodSource<S> {
     /// Returns the future that keeps the Node's readiness current while the watch is open.
     fn node_polls(&self, api: &Requests) -> BoxFuture<'static, Infallible> {
         match self.config.node_readiness.clone() {
-            Some(link) => link.poll(api.clone(), self.config.node_name.clone()).boxed(),
+            Some(link) => {
+                link.poll(api.clone(), self.config.identity.clone(), self.config.node_name.clone()).boxed()
+            }
             None => std::future::pending().boxed(),
         }
     }
@@ -249,10 +251,11 @@ impl<S: FnMut(Update)> PodSource<S> {
         self.report.restriction = None;
         self.has_node = false;
         let name = self.config.node_name.clone();
+        let identity = self.config.identity.clone();
         // Pods were listed for this name before, so an empty list would not mean that it is wrong.
         let is_name_known = self.report.is_synced() || self.config.saved_pods.is_some();
 
-        let answer = self.wait_for(node::get(api, &name)).await;
+        let answer = self.wait_for(node::get(api, &identity, &name)).await;
         if let Some(link) = &self.config.node_readiness {
             let readiness = answer.as_ref().map_or(NodeReadiness::Unread, |node| node.readiness);
             link.send(readiness);
@@ -270,7 +273,9 @@ impl<S: FnMut(Update)> PodSource<S> {
                     Some(format!("not allowed to {action}, so the node's addresses are unknown"));
             }
             // The node existed before, so it was deleted. The list shows which of its pods remain.
-            Err(ApiServerError::UnknownNode { .. }) if is_name_known => {
+            Err(ApiServerError::UnknownNode { .. } | ApiServerError::UnregisteredNode(_))
+                if is_name_known =>
+            {
                 node_uid = Some(String::new());
                 self.report.restriction = Some(format!("the cluster no longer has the node {name}"));
             }
@@ -320,6 +325,7 @@ impl<S: FnMut(Update)> PodSource<S> {
         self.report.since = Instant::now().into();
         self.report.problem = None;
         self.report.is_list_refused = false;
+        self.report.is_forbidden = false;
         tracing::info!(pods = self.sent.len(), "connected to the API server");
         self.send_feed(PodFeed::Current);
         Some(Update::Connected(SourceId::ApiServer))
@@ -329,6 +335,11 @@ impl<S: FnMut(Update)> PodSource<S> {
     fn end(&mut self, error: &ApiServerError, next_attempt: Instant) {
         let problem = error.to_string();
         let reason = error.reason();
+        // This comes before the saved pods, which make the store ready.
+        self.report.is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
+        if self.report.is_impersonation_refused() {
+            self.publish_report();
+        }
         self.use_saved_pods(problem.clone());
         self.report.restarts[reason as usize] += 1;
         self.report.next_attempt = Some(next_attempt.into());

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Node;
 use kube_client::core::{ObjectList, PartialObjectMeta};
 
-use crate::apiserver::{ApiServerError, MalformedResponse, Requests, encode};
+use crate::apiserver::{ApiServerError, Identity, MalformedResponse, Requests, encode};
 use crate::pod::outage::NodeReadiness;
 use crate::pod::{NodeName, NodeUid};
 
@@ -27,9 +27,16 @@ pub(super) struct NodeFacts {
     pub(super) readiness: NodeReadiness,
 }
 
-/// Gets the Node. If the cluster lacks it, the error suggests other names.
-pub(super) async fn get(api: &Requests, name: &NodeName) -> Result<NodeFacts, ApiServerError> {
-    match read(api, name).await {
+/// Gets the Node. If the cluster lacks it and the name can be wrong, the error suggests other names.
+pub(super) async fn get(
+    api: &Requests,
+    identity: &Identity,
+    name: &NodeName,
+) -> Result<NodeFacts, ApiServerError> {
+    match read(api, identity, name).await {
+        Err(ApiServerError::Refused { status, .. }) if status.code == 404 && identity.is_node() => {
+            Err(ApiServerError::UnregisteredNode(name.clone()))
+        }
         Err(ApiServerError::Refused { status, .. }) if status.code == 404 => {
             Err(ApiServerError::UnknownNode { name: name.clone(), similar: similar_names(api, name).await })
         }
@@ -38,9 +45,13 @@ pub(super) async fn get(api: &Requests, name: &NodeName) -> Result<NodeFacts, Ap
 }
 
 /// Gets the Node with one request, which the API server answers from its cache.
-pub(super) async fn read(api: &Requests, name: &NodeName) -> Result<NodeFacts, ApiServerError> {
+pub(super) async fn read(
+    api: &Requests,
+    identity: &Identity,
+    name: &NodeName,
+) -> Result<NodeFacts, ApiServerError> {
     let target = format!("/api/v1/nodes/{}?resourceVersion=0", encode(name.as_str()));
-    let text = api.read(&target, "get nodes", MAX_NODE_BYTES).await?;
+    let text = api.read(identity, &target, "get nodes", MAX_NODE_BYTES).await?;
     let node: Node = serde_json::from_slice(&text).map_err(MalformedResponse::from)?;
     Ok(NodeFacts {
         uid: node.metadata.uid.as_deref().map(NodeUid::from),
@@ -78,7 +89,9 @@ fn host_ips(node: Node) -> Vec<IpAddr> {
 /// nodes, for example those of a kubelet.
 async fn similar_names(api: &Requests, name: &NodeName) -> Vec<String> {
     let target = format!("/api/v1/nodes?resourceVersion=0&limit={MAX_CANDIDATES}");
-    let Ok(response) = api.get(&target, ACCEPT_METADATA, "list nodes").await else { return Vec::new() };
+    let Ok(response) = api.get(&Identity::Own, &target, ACCEPT_METADATA, "list nodes").await else {
+        return Vec::new();
+    };
     let Ok(body) = response.read_to_end(MAX_NODE_BYTES).await else { return Vec::new() };
     let Ok(list) = serde_json::from_slice::<ObjectList<PartialObjectMeta>>(&body) else { return Vec::new() };
     choose_similar(name.as_str(), list.items.into_iter().filter_map(|node| node.metadata.name).collect())

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::node;
-use crate::apiserver::Requests;
+use crate::apiserver::{Identity, Requests};
 use crate::pod::NodeName;
 use crate::pod::outage::{NodeReadiness, OutageReport};
 
@@ -35,7 +35,7 @@ impl NodeReadinessLink {
     }
 
     /// Sends the store the Node's readiness at intervals, whenever it needs it, until the future is dropped.
-    pub(super) async fn poll(mut self, api: Requests, name: NodeName) -> Infallible {
+    pub(super) async fn poll(mut self, api: Requests, identity: Identity, name: NodeName) -> Infallible {
         loop {
             let has_store_stopped = self.reports.wait_for(|report| report.needs_node).await.is_err();
             if has_store_stopped {
@@ -43,7 +43,7 @@ impl NodeReadinessLink {
             }
 
             let mut pause = Duration::from_millis(fastrand::u64(INTERVAL_MILLIS));
-            let readiness = match timeout(TIMEOUT, node::read(&api, &name)).await {
+            let readiness = match timeout(TIMEOUT, node::read(&api, &identity, &name)).await {
                 Ok(Ok(node)) => node.readiness,
                 Ok(Err(error)) => {
                     tracing::debug!(%error, "cannot get the Node's readiness");

@@ -2,12 +2,14 @@
 
 use std::time::{Instant, SystemTime};
 
-use crate::apiserver::RestartReason;
+use crate::apiserver::{Identity, RestartReason};
 use crate::util::durations::{describe_next_attempt, format_age};
 
 /// The state of the source at one moment.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ApiServerReport {
+    /// As whom the source reads the pods and the Node.
+    pub identity: Identity,
     /// The number of pods in the store.
     pub pods: usize,
     /// Whether the API server has ever sent a pod. This proves that the node's name is correct.
@@ -24,6 +26,8 @@ pub(crate) struct ApiServerReport {
     pub problem: Option<String>,
     /// Whether that problem is a list that does not fit into the memory.
     pub is_list_refused: bool,
+    /// Whether the last attempt to read the pods has ended with the status 403.
+    pub is_forbidden: bool,
     /// When the next attempt to connect begins. `None` before the first one has failed.
     pub next_attempt: Option<Instant>,
     /// The message to show if the server cannot get the Node object.
@@ -38,8 +42,9 @@ pub(crate) struct ApiServerReport {
 
 impl ApiServerReport {
     /// The report before the first connection.
-    pub(super) fn new(now: Instant) -> Self {
+    pub(super) fn new(identity: Identity, now: Instant) -> Self {
         Self {
+            identity,
             pods: 0,
             has_had_pods: false,
             saved_at: None,
@@ -48,6 +53,7 @@ impl ApiServerReport {
             last_response: None,
             problem: None,
             is_list_refused: false,
+            is_forbidden: false,
             next_attempt: None,
             restriction: None,
             lists: 0,
@@ -71,9 +77,18 @@ impl ApiServerReport {
         self.is_connected && self.problem.is_none() && !self.may_have_wrong_node_name()
     }
 
-    /// Without the Node object, an empty list is the only sign of a wrong name.
+    /// Whether the API server has never let the source read as its node, and still refuses that.
+    ///
+    /// The server is then not ready, so that a rollout stops in a cluster without constrained impersonation.
+    /// Saved pods prove nothing here, because each upgrade has them.
+    pub(crate) fn is_impersonation_refused(&self) -> bool {
+        self.identity.is_node() && self.is_forbidden && self.lists == 0
+    }
+
+    /// Without the Node object, an empty list is the only sign of a wrong name. But a token can impersonate
+    /// only the node of its pod.
     fn may_have_wrong_node_name(&self) -> bool {
-        self.is_connected && !self.has_had_pods && self.restriction.is_some()
+        self.is_connected && !self.has_had_pods && self.restriction.is_some() && !self.identity.is_node()
     }
 
     /// Describes the source in one line.
@@ -89,6 +104,7 @@ impl ApiServerReport {
         if !self.is_connected {
             text = format!("{text}, {}", describe_next_attempt(self.next_attempt, now));
         }
+        text = format!("{text}, {}", self.identity.describe());
         for detail in self.problem.iter().chain(&self.restriction) {
             text = format!("{text}; {detail}");
         }
@@ -108,12 +124,18 @@ mod tests {
     #[test]
     fn next_attempt_is_shown_only_without_a_connection() {
         let now = Instant::now();
-        let mut report = ApiServerReport::new(now);
-        assert_eq!(report.summary(now), "0 pods, not connected for 0s, trying now");
+        let mut report = ApiServerReport::new(Identity::Own, now);
+        assert_eq!(report.summary(now), "0 pods, not connected for 0s, trying now, reads as itself");
         report.next_attempt = Some(now + Duration::from_secs(7));
         report.problem = Some("no route".to_owned());
-        assert_eq!(report.summary(now), "0 pods, not connected for 0s, next attempt in 7s; no route");
+        assert_eq!(
+            report.summary(now),
+            "0 pods, not connected for 0s, next attempt in 7s, reads as itself; no route"
+        );
         (report.is_connected, report.problem) = (true, None);
-        assert_eq!(report.summary(now + Duration::from_secs(612)), "0 pods, connected for 10m");
+        assert_eq!(
+            report.summary(now + Duration::from_secs(612)),
+            "0 pods, connected for 10m, reads as itself"
+        );
     }
 }

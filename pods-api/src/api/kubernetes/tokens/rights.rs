@@ -22,8 +22,7 @@ impl Right {
         match self {
             Self::CreateReviews => {
                 "this server may not create TokenReviews, so it refuses tokens that it cannot verify with the keys of \
-                 the cluster; grant it the verb create on tokenreviews.authentication.k8s.io, as \
-                 deploy/kubernetes/access.yaml does"
+                 the cluster; grant it the verb create on tokenreviews.authentication.k8s.io"
             }
             Self::ReadKeys => {
                 "this server may not read the keys of tokens at /openid/v1/jwks, so new tokens can fail while the API \

@@ -2,6 +2,7 @@
 
 mod expected;
 mod faults;
+mod identity;
 mod node_name;
 mod node_readiness;
 mod reset;

@@ -3,6 +3,7 @@
 
 mod consistency;
 mod forwarding;
+mod impersonation;
 mod outages;
 mod rights;
 mod shares;
