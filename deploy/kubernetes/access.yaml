@@ -1,5 +1,5 @@
-# The service account of the server, and exactly the rights that it needs. This file is applied before the DaemonSet,
-# whose pods cannot start without the account.
+# The wide service account, which works on each supported version of Kubernetes. Its token can read the pods of all nodes. From
+# 1.36 on, deploy/narrow avoids that. This file is applied before the DaemonSet, whose pods cannot start without the account.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -14,7 +14,7 @@ metadata:
     # The chart reads this before an upgrade, which must not cut off moved agents.
     pods-api/agents-enabled: "false"
 rules:
-  # The server requests the pods of its own node only. RBAC cannot limit the rule to them.
+  # The server requests the pods of its own node only. `doctor` and the chart's hook list the labelled pods of all nodes.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch]
@@ -22,8 +22,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]
-  # Agents ask for the labels of their Node and of namespaces. The server uses this only once one has. RBAC cannot name
-  # the server's own Node.
+  # Agents ask for the labels of their Node and of namespaces. The server uses this only once one has.
   - apiGroups: [""]
     resources: [nodes, namespaces]
     verbs: [list, watch]

@@ -33,6 +33,11 @@ access:
   # The ID of a group whose members can connect.
   socketGroup: null
 
+# With true, the DaemonSets use the narrow service accounts, whose tokens read only the pods of their own node. With false,
+# they use the wide ones, whose tokens read all pods (docs/security.md). The default is true on Kubernetes 1.36 and later,
+# unless extraArgs or extraEnv names a kubeconfig. Without a cluster, as with `helm template`, it is false.
+impersonateNode: null
+
 # Moves agents: each pod with the label pods-api/view sends its Kubernetes API requests to the pods-api of its node
 # (docs/agents.md). This also turns on kubernetesApi and the standby.
 # Before Kubernetes 1.36, pods need `pods-api inject` as well.

@@ -25,6 +25,7 @@ pub(crate) fn code_blocks(page: &str, heading: &str, language: &str) -> Vec<Stri
 /// Returns the first commands below a heading as a script.
 pub(crate) fn commands(page: &str, heading: &str) -> String {
     let blocks = code_blocks(page, heading, "console");
-    let commands = blocks[0].lines().map(|line| line.strip_prefix("$ ").expect("each line is a command"));
+    let block = blocks[0].replace("\\\n", "");
+    let commands = block.lines().map(|line| line.strip_prefix("$ ").expect("each line is a command"));
     commands.collect::<Vec<_>>().join("\n")
 }

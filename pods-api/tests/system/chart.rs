@@ -1,5 +1,7 @@
 //! What the Helm chart in `deploy/helm` makes of its values. `cluster::helm` installs it.
 
+mod accounts;
+
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -61,6 +63,28 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
     list.as_array().unwrap().iter().find(|item| item["name"] == name).unwrap_or(&Value::Null)
 }
 
+/// Sorts objects, and removes the labels in which the chart and the manifests differ.
+fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
+    objects.sort_by_key(|object| [object["kind"].to_string(), object["metadata"]["name"].to_string()]);
+    for object in &mut objects {
+        let labels = &mut object["metadata"]["labels"];
+        labels["app.kubernetes.io/name"] = "pods-api".into();
+        labels.as_object_mut().unwrap().retain(|name, _| !HELM_LABELS.contains(&name.as_str()));
+    }
+    objects
+}
+
+/// Returns the objects of an overlay in `deploy`. `None` if the test cannot run.
+fn overlay(name: &str) -> Option<Vec<Value>> {
+    let kubectl = programs::directory().join("kubectl");
+    if !kubectl.exists() {
+        cannot_run("kubectl is missing");
+        return None;
+    }
+    let text = succeed(Command::new(kubectl).arg("kustomize").arg(root().join("deploy").join(name)));
+    Some(serde_saphyr::from_multiple(&text).unwrap())
+}
+
 #[test]
 fn manifests_are_the_defaults_of_the_chart() {
     if !has_helm() {
@@ -73,15 +97,6 @@ fn manifests_are_the_defaults_of_the_chart() {
                 .extend(serde_saphyr::from_multiple::<Value>(&fs::read_to_string(file).unwrap()).unwrap());
         }
     }
-    let comparable = |mut objects: Vec<Value>| {
-        objects.sort_by_key(|object| object["kind"].to_string());
-        for object in &mut objects {
-            let labels = &mut object["metadata"]["labels"];
-            labels["app.kubernetes.io/name"] = "pods-api".into();
-            labels.as_object_mut().unwrap().retain(|name, _| !HELM_LABELS.contains(&name.as_str()));
-        }
-        objects
-    };
     let mut manifests = comparable(manifests);
     assert_eq!(comparable(render(OLDEST_VERSION, "").unwrap()), manifests);
 
@@ -96,9 +111,7 @@ fn manifests_are_the_defaults_of_the_chart() {
         limit_bytes >= 2 * ResourceLimits::default().bytes + (256 << 20),
         "slow clients can exceed {limit}"
     );
-    for version in ["1.30.0-eks-7f9249a", VERSION] {
-        assert_eq!(comparable(render(version, "").unwrap()), manifests, "{version}");
-    }
+    assert_eq!(comparable(render("1.30.0-eks-7f9249a", "").unwrap()), manifests);
     succeed(Command::new(programs::helm()).args(["lint", "--strict"]).arg(path()));
 }
 
@@ -107,15 +120,10 @@ fn seccomp_overlay_is_the_chart_with_io_uring() {
     if !has_helm() {
         return;
     }
-    let kubectl = programs::directory().join("kubectl");
-    if !kubectl.exists() {
-        return cannot_run("kubectl is missing");
-    }
-    let overlay = succeed(Command::new(kubectl).arg("kustomize").arg(root().join("deploy/seccomp")));
+    let Some(overlay) = overlay("seccomp") else { return };
     let find =
         |objects: Vec<Value>, kind: &str| objects.into_iter().find(|object| object["kind"] == kind).unwrap();
-    let [mut overlay, map] =
-        ["DaemonSet", "ConfigMap"].map(|kind| find(serde_saphyr::from_multiple(&overlay).unwrap(), kind));
+    let [mut overlay, map] = ["DaemonSet", "ConfigMap"].map(|kind| find(overlay.clone(), kind));
     // The chart has the profile in the variable itself.
     overlay["spec"]["template"]["spec"]["initContainers"][0]["env"][1] =
         json!({"name": "SECCOMP_PROFILE", "value": map["data"]["pods-api.json"]});
@@ -168,7 +176,7 @@ fn values_reach_the_pod() {
     assert_eq!(container["image"], format!("registry.example/pods-api:7@{digest}"));
     assert_eq!(container["imagePullPolicy"], "Never");
     assert_eq!(container["resources"], json!({"limits": {"memory": "1Gi"}}));
-    assert_eq!(container["args"], json!(["serve", "--log-format=json"]));
+    assert_eq!(container["args"], json!(["serve", "--impersonate-node", "--log-format=json"]));
     assert_eq!(container["ports"][0]["containerPort"], 9000);
     assert_eq!(container["securityContext"]["seLinuxOptions"], Value::Null);
     assert_eq!(container["securityContext"]["capabilities"]["add"][5], "SYS_RESOURCE");

@@ -92,6 +92,11 @@ impl TestNode {
         self.slot.state().join("log").join(format!("{component}.log"))
     }
 
+    /// Gives a component one more flag, from its next start by this process on.
+    pub fn add_flag(&mut self, component: Component, flag: &str) {
+        self.added_flags.push((component, flag.to_owned()));
+    }
+
     /// Exists after [`TestNode::stop_component`], also if another process called it.
     fn stop_marker(&self, component: Component) -> PathBuf {
         self.slot.state().join("log").join(format!("{component}.stopped"))
@@ -141,6 +146,8 @@ impl TestNode {
             command.args(self.new_address.map(|address| format!("--node-ip={address}")));
             command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}", logind::BUS));
         }
+        let added_flags = self.added_flags.iter().filter(|(owner, _)| *owner == component);
+        command.args(added_flags.map(|(_, flag)| flag));
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
         let child = command.spawn().map_err(NodeError::at("starting", component.name()))?;
         self.children.push((component, child));

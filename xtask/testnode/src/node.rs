@@ -97,6 +97,8 @@ pub struct TestNode {
     runtime: Runtime,
     /// Replaces the address with which the node has started.
     pub(crate) new_address: Option<Ipv4Addr>,
+    /// The flags that components get in addition to their usual ones.
+    pub(crate) added_flags: Vec<(Component, String)>,
     /// The processes that this process has started. `Drop` waits for them, so that no zombie remains.
     pub(crate) children: Vec<(Component, Child)>,
     /// `None` if another process owns the node.
@@ -234,6 +236,7 @@ impl TestNode {
             runtime: options.runtime,
             name: NODE_NAME,
             new_address: None,
+            added_flags: Vec::new(),
             children: Vec::new(),
             owned: Some(Owned { lock, janitor, keeper }),
         })
@@ -259,6 +262,7 @@ impl TestNode {
             runtime: Runtime::Containerd,
             name: NODE_NAME,
             new_address: None,
+            added_flags: Vec::new(),
             children: Vec::new(),
             owned: None,
         })

@@ -108,6 +108,17 @@ satisfy the quotas of the namespace.
 {{- if contains "/charts/" .Template.BasePath }}true{{ end }}
 {{- end }}
 
+{{- /* Not empty if `extraEnv` has a variable. Takes a list: the chart's context, and the variable's name. */}}
+{{- define "pods-api.hasExtraVariable" -}}
+{{- range (first .).Values.extraEnv }}{{ if eq .name (last $) }}true{{ end }}{{ end }}
+{{- end }}
+
+{{- /* Not empty if `extraArgs` has a flag, or `extraEnv` its variable. Takes a list: the chart's context, and the flag's name. */}}
+{{- define "pods-api.hasExtraSetting" -}}
+{{- range (first .).Values.extraArgs }}{{ if regexMatch (printf "^--%s(=|$)" (last $)) . }}true{{ end }}{{ end }}
+{{- include "pods-api.hasExtraVariable" (list (first .) (last . | upper | replace "-" "_" | print "PODS_API_")) }}
+{{- end }}
+
 {{- /* The variables that the server, the standby and the hook have in common. */}}
 {{- define "pods-api.commonEnv" -}}
 {{- $listens := or .Values.kubernetesApi.enabled (.Values.agents).enabled -}}
@@ -127,7 +138,7 @@ satisfy the quotas of the namespace.
 {{- end }}
 {{- with .Values.access.rules }}
 - name: PODS_API_ALLOW
-  value: {{ join ";" . | quote }}
+  value: {{ include "pods-api.withNarrowRules" (list $ (join ";" .)) | quote }}
 {{- end }}
 {{- if $listens }}
 - name: PODS_API_KUBERNETES_LISTEN

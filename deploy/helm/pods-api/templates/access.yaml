@@ -48,3 +48,7 @@ subjects:
   - kind: ServiceAccount
     name: pods-api
     namespace: {{ .Release.Namespace | quote }}
+{{- if include "pods-api.hasNarrowAccounts" . }}
+---
+{{ include "pods-api.account" (list . "pods-api-narrow" (include "pods-api.labels" . | fromYaml | toJson) (include "pods-api.narrowRules" .)) }}
+{{- end }}

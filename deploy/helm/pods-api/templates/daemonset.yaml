@@ -29,7 +29,7 @@ spec:
       {{- toYaml $pod.metadata | nindent 6 }}
     spec:
       {{- include "pods-api.placement" . | trim | nindent 6 }}
-      serviceAccountName: pods-api
+      serviceAccountName: {{ include "pods-api.accountName" (list . "pods-api") }}
       hostPID: true
       hostNetwork: true
       {{- if $installsProfile }}
@@ -42,7 +42,7 @@ spec:
           {{- with .Values.image.pullPolicy }}
           imagePullPolicy: {{ . }}
           {{- end }}
-          args: {{ prepend (.Values.extraArgs | default list) "serve" | toJson }}
+          args: {{ include "pods-api.args" (list . "serve") }}
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
@@ -73,7 +73,7 @@ spec:
             - name: PODS_API_ADMIN
               value: {{ quote $admin }}
             {{- end }}
-            {{- with .Values.extraEnv }}
+            {{- with (include "pods-api.extraEnv" . | fromYaml).variables }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- if $hasSurge }}

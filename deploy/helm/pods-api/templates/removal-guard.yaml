@@ -35,6 +35,7 @@ spec:
     spec:
       {{- omit (include "pods-api.placement" . | fromYaml) "tolerations" | toYaml | trimPrefix "{}" | nindent 6 }}
       tolerations: {{ include "pods-api.tolerationsOfHealthyNodes" . }}
+      {{- /* The Job lists the moved pods of all nodes, so it needs the wide account. */}}
       serviceAccountName: pods-api
       hostNetwork: true
       restartPolicy: Never

@@ -10,24 +10,11 @@ the API server and stayed ready, so a bad release or value removes neither. Its 
 {{- $port := include "pods-api.standbyPort" . }}
 {{- $name := dict "app.kubernetes.io/name" "pods-api-standby" }}
 {{- $labels := merge dict $name (include "pods-api.labels" . | fromYaml) | toJson -}}
-apiVersion: v1
-kind: ServiceAccount
-metadata: {name: pods-api-standby, namespace: {{ .Release.Namespace | quote }}, labels: {{ $labels }}}
+{{ include "pods-api.account" (list . "pods-api-standby" $labels (include "pods-api.wideStandbyRules" .)) }}
+{{- if include "pods-api.hasNarrowAccounts" . }}
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata: {name: pods-api-standby, labels: {{ $labels }}}
-rules:
-  # It gets the pod of each caller, and lists the pods of its node for /pods.
-  - {apiGroups: [""], resources: [pods], verbs: [get, list]}
-  - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata: {name: pods-api-standby, labels: {{ $labels }}}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: pods-api-standby}
-subjects:
-  - {kind: ServiceAccount, name: pods-api-standby, namespace: {{ .Release.Namespace | quote }}}
+{{ include "pods-api.account" (list . "pods-api-standby-narrow" $labels (include "pods-api.narrowStandbyRules" .)) }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -45,7 +32,7 @@ spec:
     metadata: {{ toJson $pod.metadata }}
     spec:
       {{- include "pods-api.placement" . | trim | nindent 6 }}
-      serviceAccountName: pods-api-standby
+      serviceAccountName: {{ include "pods-api.accountName" (list . "pods-api-standby") }}
       hostNetwork: true
       containers:
         - name: standby
@@ -53,12 +40,12 @@ spec:
           {{- with .Values.image.pullPolicy }}
           imagePullPolicy: {{ . }}
           {{- end }}
-          args: {{ prepend (.Values.extraArgs | default list) "standby" | toJson }}
+          args: {{ include "pods-api.args" (list . "standby") }}
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
             - {name: PODS_API_ADMIN, value: {{ include "pods-api.admin" . | quote }}}
-            {{- range .Values.extraEnv }}
+            {{- range (include "pods-api.extraEnv" . | fromYaml).variables }}
             {{- if ne .name "PODS_API_ADMIN" }}
             - {{ toJson . }}
             {{- end }}

@@ -88,10 +88,12 @@ pub(super) fn expect_token_reviews(node: &TestNode) {
     let spec = json!({"token": token.trim()});
     let object = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec});
     serde_json::to_writer(&review, &object).unwrap();
-    let account = "--as=system:serviceaccount:kube-system:pods-api";
+    let name = "--output=jsonpath={.spec.template.spec.serviceAccountName}";
+    let name = node.kubectl(&["get", "--namespace=kube-system", "daemonset/pods-api", name]).unwrap();
+    let account = format!("--as=system:serviceaccount:kube-system:{name}");
     let url = "--raw=/apis/authentication.k8s.io/v1/tokenreviews";
     let answer =
-        node.kubectl(&["create", account, url, "--filename", review.path().to_str().unwrap()]).unwrap();
+        node.kubectl(&["create", &account, url, "--filename", review.path().to_str().unwrap()]).unwrap();
     assert!(answer.contains("system:serviceaccount:default:default"), "{answer}");
 }
 

@@ -48,11 +48,7 @@ fn agents_keep_their_api_while_the_server_fails() {
         fleet.expect_current(round);
     }
     fleet.limit_servers_to(&json!(NODE_NAME));
-    expect_doctor(
-        &fleet.control_plane,
-        "pods-api",
-        Err("node-2 has the moved pod default/by-name and no server"),
-    );
+    fleet.expect_node_without_server();
     fleet.start_agent("late", true, &[BY_NAME]);
     fleet.expect_current("removed");
     expect_doctor(&fleet.worker, "standby", Err("so the standby serves"));
@@ -157,6 +153,19 @@ impl Fleet {
             let log = self.log(agent).unwrap();
             assert!(!log.lines().any(|line| line.starts_with(start)), "{agent}:\n{log}");
         }
+    }
+
+    /// The narrow token cannot find that the worker has no server, so `doctor` gets a wide one.
+    fn expect_node_without_server(&self) {
+        let node = &self.control_plane;
+        expect_doctor(node, "pods-api", Ok("not checked, because this token may not list"));
+        let doctor = "KUBERNETES_SERVICE_HOST=10.0.0.1 PODS_API_KUBERNETES_LISTEN=192.0.2.1:10270 \
+                      PODS_API_KUBECONFIG=/etc/kubernetes/admin.conf pods-api doctor";
+        node.install(BINARY.as_ref()).unwrap();
+        retry("doctor to find the node", || match output(node.command("sh").unwrap().args(["-c", doctor])) {
+            Err(said) if said.contains("node-2 has the moved pod default/by-name and no server") => Ok(()),
+            Ok(said) | Err(said) => Err(said),
+        });
     }
 
     /// Waits until the cache has answered the agent that has started at the standby.

@@ -3,6 +3,7 @@
 //! A node takes seconds to start. So each test runs many steps on one node, and its assertions name the step
 //! that failed. The nodes of other tests run at the same time, and their processes and cgroups are visible.
 
+mod accounts;
 mod agent;
 mod agent_tokens;
 mod calls;

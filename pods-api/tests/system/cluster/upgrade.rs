@@ -11,10 +11,12 @@ use serde_json::Value;
 use super::agent::KUBECTL_TIMEOUT;
 use super::deployed::{self, wait_until_ready};
 use super::helm::{helm, helm_and_wait};
+use super::moved::agents::output;
 use super::served::TIMEOUT;
 use super::surge::servers;
 use crate::chart;
-use crate::harness::{BINARY, ChildGuard, eventually, succeed};
+use crate::harness::{BINARY, ChildGuard, eventually, root, succeed};
+use crate::support::documents::commands;
 use crate::support::release::{agent, offered, recorded};
 
 const STATE: &str = "/var/lib/pods-api";
@@ -286,6 +288,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
         assert!(std::mem::replace(&mut newest, revision) < revision);
         assert_eq!(*first_secrets.get_or_insert_with(|| secrets(&node)), secrets(&node));
         assert!(node.path(STATE).join("handover.sock").exists());
+        deployed::expect_checks(&node, &["source/apiserver ok: "]);
         eventually(
             &format!("the pins of the server, which has logged:\n{}", deployed::log(&node)),
             TIMEOUT,
@@ -298,10 +301,21 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     expect_server(release_image);
     node.kubectl(&["apply", "--filename", new.to_str().unwrap()]).unwrap();
     expect_server(IMAGE);
+    let narrow = deployed::path("narrow");
+    node.kubectl(&["apply", "--kustomize", narrow.to_str().unwrap()]).unwrap();
+    expect_server(IMAGE);
+    assert_eq!(servers(&node)[0]["spec"]["serviceAccountName"], "pods-api-narrow");
     node.kubectl(&["apply", "--filename", old]).unwrap();
     expect_server(release_image);
 
-    node.kubectl(&["delete", "--cascade=foreground", "--filename", old, KUBECTL_TIMEOUT]).unwrap();
+    node.kubectl(&[
+        "delete",
+        "--cascade=foreground",
+        "--kustomize",
+        narrow.to_str().unwrap(),
+        KUBECTL_TIMEOUT,
+    ])
+    .unwrap();
     let released_chart = released("deploy/helm/pods-api");
     helm(
         &node,
@@ -311,29 +325,92 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     start_agent(&node);
 
     let chart = chart::path();
-    helm_and_wait(
-        &node,
-        &["upgrade", "pods-api", chart.to_str().unwrap(), "--reuse-values", "--rollback-on-failure"],
-    );
-    eventually("both pods to have the new image", TIMEOUT, || {
-        let images = kubectl(
-            &node,
-            "get pods -A --selector=pods-api/endpoint -o=jsonpath={..spec.containers[0].image}",
-        );
-        images.split(' ').eq([IMAGE; 2]).then_some(())
-    });
-    assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
-    expect_server(IMAGE);
     let handover = "took over the sockets of the running server";
-    assert!(deployed::log(&node).contains(handover));
-    expect_standby(&node, "ready to take over");
+    let wide = ["pods-api", "pods-api-standby"];
+    for follows_manual in [true, false] {
+        let upgrade = ["upgrade", "pods-api", chart.to_str().unwrap(), "--force-conflicts"];
+        helm_and_wait(&node, &[&upgrade[..], &["--reuse-values", "--rollback-on-failure"]].concat());
+        expect_pods_of_chart(&node, IMAGE, ["pods-api-narrow", "pods-api-standby-narrow"]);
+        expect_server(IMAGE);
+        assert!(deployed::log(&node).contains(handover));
+        expect_standby(&node, "ready to take over; reads as its node");
 
-    helm(&node, &["rollback", "pods-api", "--force-conflicts"]);
-    expect_server(release_image);
-    assert!(deployed::log(&node).contains(handover));
-    kubectl(&node, "delete pods -n kube-system --selector=app.kubernetes.io/name=pods-api-standby");
-    expect_standby(&node, "ready to take over");
-    assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
+        if follows_manual {
+            let steps = commands("docs/upgrade.md", "### Roll back to 0.11.0").replace("REVISION", "1");
+            // `expect_server` has changed a field of Helm.
+            run_as_printed(&node, &steps, "--force-conflicts").unwrap();
+        } else {
+            helm(&node, &["rollback", "pods-api", "1", "--force-conflicts"]);
+        }
+        expect_server(release_image);
+        assert!(deployed::log(&node).contains(handover));
+        kubectl(
+            &node,
+            "patch -n kube-system daemonset/pods-api-standby --patch={\"spec\":{\"minReadySeconds\":null}}",
+        );
+        expect_pods_of_chart(&node, release_image, wide);
+        expect_standby(&node, "ready to take over");
+        assert!(!kubectl(&node, "get serviceaccounts,clusterroles -A").contains("-narrow"));
+        assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
+    }
+}
+
+#[test]
+#[ignore = "cargo xtask upgrade runs it"]
+fn upgrade_rolls_back_if_the_cluster_lacks_constrained_impersonation() {
+    let Some(mut node) = super::start(Options::default()).filter(|_| chart::has_helm()) else { return };
+    node.add_flag(Component::ApiServer, "--feature-gates=ConstrainedImpersonation=false");
+    node.restart_component(Component::ApiServer).unwrap();
+    let version = released_version();
+    deployed::load_image_of(&[&node], &released("pods-api"));
+    deployed::tag_image(&node, &version);
+    deployed::load_image(&node);
+    helm_and_wait(&node, &["install", "pods-api", released("deploy/helm/pods-api").to_str().unwrap()]);
+    let upgrade = commands("docs/upgrade.md", "## Upgrade with Helm");
+    let expect_server = |version: &str| {
+        wait_until_ready(&node);
+        assert_eq!(
+            servers(&node)[0]["spec"]["containers"][0]["image"],
+            format!("localhost/pods-api:{version}")
+        );
+        deployed::expect_checks(&node, &["source/apiserver ok: "]);
+    };
+
+    // With `minReadySeconds=0`, a server that was ready for a moment would let the upgrade succeed.
+    let failure = std::thread::scope(|scope| {
+        let failing =
+            scope.spawn(|| run_as_printed(&node, &upgrade, "--timeout=75s --set=minReadySeconds=20"));
+        eventually("the new pod to name the value", TIMEOUT, || {
+            deployed::log(&node).find("impersonateNode=false")
+        });
+        let probe =
+            ["exec", "--namespace=kube-system", "daemonset/pods-api", "--", "pods-api", "probe", "ready"];
+        let refusal = node.kubectl(&probe).unwrap_err().to_string();
+        assert!(refusal.contains("source/apiserver"), "{refusal}");
+        failing.join().unwrap().unwrap_err()
+    });
+    assert!(failure.contains("has been rolled back"), "{failure}");
+    expect_server(&version);
+
+    run_as_printed(&node, &upgrade, "--timeout=5m --set=impersonateNode=false").unwrap();
+    expect_server(env!("CARGO_PKG_VERSION"));
+}
+
+/// Runs commands of the manual in the repository's root. Each command of Helm also gets `helm_flags`.
+fn run_as_printed(node: &TestNode, commands: &str, helm_flags: &str) -> Result<String, String> {
+    let script = format!("helm() {{ command helm \"$@\" {helm_flags}; }}\n{commands}");
+    output(node.command("bash").unwrap().args(["-ec", &script]).current_dir(root()))
+}
+
+/// Waits until the node has one server and one standby, with this image and these service accounts.
+#[track_caller]
+fn expect_pods_of_chart(node: &TestNode, image: &str, accounts: [&str; 2]) {
+    let columns = "-o=custom-columns=:.spec.serviceAccountName,:.spec.containers[0].image";
+    let get =
+        format!("get pods -A --selector=pods-api/endpoint --sort-by=.spec.serviceAccountName {columns}");
+    eventually(&format!("the pods of {accounts:?} with {image}"), TIMEOUT, || {
+        kubectl(node, &get).split_whitespace().eq([accounts[0], image, accounts[1], image]).then_some(())
+    });
 }
 
 /// Starts a moved pod that connects to pods-api again and again, and logs each failure.
