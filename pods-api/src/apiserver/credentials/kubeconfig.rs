@@ -4,39 +4,119 @@ use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use kube_client::config::{AuthInfo, Cluster, Kubeconfig, KubeconfigError};
+use kube_client::config::{AuthInfo, Cluster};
+use serde::Deserialize;
 
 use super::configuration::FileError;
 use crate::util::small_file::check_size;
-use crate::wire::spaces;
+use crate::wire::{decode_yaml_text, spaces};
+
+/// The parts of a kubeconfig that pods-api uses. The library's type requires each name, while kubectl takes a
+/// missing name for the empty one.
+#[derive(Deserialize)]
+struct Kubeconfig {
+    #[serde(rename = "current-context")]
+    current_context: Option<String>,
+    contexts: Option<Vec<NamedContext>>,
+    clusters: Option<Vec<NamedCluster>>,
+    users: Option<Vec<NamedUser>>,
+    /// Relative paths begin here.
+    #[serde(skip)]
+    directory: PathBuf,
+}
+
+#[derive(Deserialize)]
+struct NamedContext {
+    name: Option<String>,
+    context: Option<Context>,
+}
+
+#[derive(Default, Clone, Deserialize)]
+struct Context {
+    cluster: Option<String>,
+    user: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct NamedCluster {
+    name: Option<String>,
+    cluster: Option<Cluster>,
+}
+
+#[derive(Deserialize)]
+struct NamedUser {
+    name: Option<String>,
+    user: Option<AuthInfo>,
+}
+
+impl Kubeconfig {
+    fn context(&self, name: &str) -> Option<Context> {
+        let named = self.contexts.iter().flatten().find(|named| or_empty(&named.name) == name)?;
+        Some(named.context.clone().unwrap_or_default())
+    }
+
+    fn cluster(&self, name: &str) -> Option<Cluster> {
+        let named = self.clusters.iter().flatten().find(|named| or_empty(&named.name) == name)?;
+        let mut cluster = named.cluster.clone().unwrap_or_default();
+        self.resolve(&mut cluster.certificate_authority);
+        Some(cluster)
+    }
+
+    fn user(&self, name: &str) -> Option<AuthInfo> {
+        let named = self.users.iter().flatten().find(|named| or_empty(&named.name) == name)?;
+        let mut user = named.user.clone().unwrap_or_default();
+        for path in [&mut user.client_certificate, &mut user.client_key, &mut user.token_file] {
+            self.resolve(path);
+        }
+        // A command without a slash is found in PATH.
+        if let Some(plugin) = &mut user.exec
+            && or_empty(&plugin.command).contains('/')
+        {
+            self.resolve(&mut plugin.command);
+        }
+        Some(user)
+    }
+
+    /// Makes a path independent of this file. An empty path becomes `None`.
+    fn resolve(&self, path: &mut Option<String>) {
+        let named = path.take().filter(|path| !path.is_empty());
+        *path = named.map(|path| self.directory.join(path).to_string_lossy().into_owned());
+    }
+}
+
+fn or_empty(name: &Option<String>) -> &str {
+    name.as_deref().unwrap_or_default()
+}
 
 /// Merges the files, of which there is at least one. The first file that sets a value wins. Skips missing
 /// files, unless all are missing.
 pub(super) fn read(paths: &[PathBuf]) -> Result<(Cluster, AuthInfo), FileError> {
-    let mut merged = Kubeconfig::default();
+    let mut kubeconfigs = Vec::new();
     let mut missing = Vec::new();
     for path in paths {
-        check_size(path).map_err(|error| FileError::new(path, error))?;
-        let mut next = match Kubeconfig::read_from(path) {
-            Ok(next) => next,
-            Err(KubeconfigError::ReadConfig(error, _)) if error.kind() == ErrorKind::NotFound => {
-                missing.push(FileError::new(path, error));
-                continue;
-            }
-            Err(KubeconfigError::ReadConfig(error, _)) => return Err(FileError::new(path, error)),
-            // The snippet around the error can contain a key or a token.
-            Err(KubeconfigError::Parse(error)) => return Err(with_cause(path, error.without_snippet())),
+        match check_size(path).and_then(|()| std::fs::read(path)) {
+            Ok(bytes) => kubeconfigs.extend(parse(path, &bytes)?),
+            Err(error) if error.kind() == ErrorKind::NotFound => missing.push(FileError::new(path, error)),
             Err(error) => return Err(FileError::new(path, error)),
-        };
-        // kubectl writes an empty name into a file without a current context.
-        next.current_context.take_if(|name| name.is_empty());
-        merged = merged.merge(next).map_err(|error| FileError::new(path, error))?;
+        }
     }
 
     if missing.len() == paths.len() {
         return Err(missing.swap_remove(0));
     }
-    select(merged).map_err(|reason| with_cause(&paths[0], reason))
+    select(&kubeconfigs).map_err(|reason| with_cause(&paths[0], reason))
+}
+
+/// Parses each YAML document of the file at `path`.
+fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<Kubeconfig>, FileError> {
+    let text = decode_yaml_text(bytes).map_err(|error| FileError::new(path, error))?;
+    // The snippet around the error can contain a key or a token.
+    let mut kubeconfigs: Vec<Kubeconfig> =
+        serde_saphyr::from_multiple(&text).map_err(|error| with_cause(path, error.without_snippet()))?;
+    for kubeconfig in &mut kubeconfigs {
+        kubeconfig.directory = path.parent().unwrap_or(path).to_owned();
+    }
+    Ok(kubeconfigs)
 }
 
 /// Adds the probable cause to an error, if the file has one that an editor does not show.
@@ -52,24 +132,21 @@ fn with_cause(path: &Path, reason: impl Display) -> FileError {
 }
 
 /// Returns the cluster and the user of the current context. A user that is not defined has no credentials.
-fn select(kubeconfig: Kubeconfig) -> Result<(Cluster, AuthInfo), String> {
-    let Kubeconfig { clusters, auth_infos, contexts, current_context, .. } = kubeconfig;
-    let name = current_context.ok_or("failed to determine current context")?;
-    let context = contexts
-        .into_iter()
-        .find(|named| named.name == name)
-        .and_then(|named| named.context)
-        .ok_or_else(|| format!("the current context {name:?} is not defined"))?;
-    let mut cluster = clusters
-        .into_iter()
-        .find(|named| named.name == context.cluster)
-        .and_then(|named| named.cluster)
-        .ok_or_else(|| format!("the cluster {:?} is not defined", context.cluster))?;
-    let mut user = auth_infos
-        .into_iter()
-        .find(|named| Some(&named.name) == context.user.as_ref())
-        .and_then(|named| named.auth_info)
-        .unwrap_or_default();
+fn select(kubeconfigs: &[Kubeconfig]) -> Result<(Cluster, AuthInfo), String> {
+    // kubectl writes an empty name into a file without a current context.
+    let mut current_contexts = kubeconfigs.iter().map(|kubeconfig| or_empty(&kubeconfig.current_context));
+    let name = current_contexts.find(|name| !name.is_empty()).unwrap_or_default();
+    let context = match kubeconfigs.iter().find_map(|kubeconfig| kubeconfig.context(name)) {
+        Some(context) => context,
+        None if name.is_empty() => return Err("failed to determine current context".to_owned()),
+        None => return Err(format!("the current context {name:?} is not defined")),
+    };
+
+    let name = or_empty(&context.cluster);
+    let cluster = kubeconfigs.iter().find_map(|kubeconfig| kubeconfig.cluster(name));
+    let mut cluster = cluster.ok_or_else(|| format!("the cluster {name:?} is not defined"))?;
+    let user = kubeconfigs.iter().find_map(|kubeconfig| kubeconfig.user(or_empty(&context.user)));
+    let mut user = user.unwrap_or_default();
 
     remove_empty_fields(&mut cluster, &mut user);
     Ok((cluster, user))
@@ -87,16 +164,6 @@ fn remove_empty_fields(cluster: &mut Cluster, user: &mut AuthInfo) {
     ] {
         text.take_if(|text| text.is_empty());
     }
-    // The library has appended each relative path to the directory of its file, so an empty one can end with
-    // `/`.
-    for path in [
-        &mut cluster.certificate_authority,
-        &mut user.client_certificate,
-        &mut user.client_key,
-        &mut user.token_file,
-    ] {
-        path.take_if(|path| path.is_empty() || path.ends_with('/'));
-    }
 }
 
 #[cfg(test)]
@@ -107,6 +174,49 @@ mod tests {
         file.as_file().set_len(4 << 30).unwrap();
         let error = super::read(&[file.path().to_owned()]).unwrap_err().to_string();
         assert!(error.contains("larger than 32 MiB"), "{error}");
+    }
+
+    /// Returns the server and the user name that these files select, or the error.
+    fn selected(texts: &[&str]) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let paths: Vec<_> = (0..texts.len()).map(|index| directory.path().join(index.to_string())).collect();
+        for (path, text) in paths.iter().zip(texts) {
+            std::fs::write(path, text).unwrap();
+        }
+        match super::read(&paths) {
+            Ok((cluster, user)) => {
+                format!("{} {}", cluster.server.unwrap(), user.username.unwrap_or_default())
+            }
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn missing_name_is_the_empty_one() {
+        let names = ["", "name: '',", "name: null,"];
+        for (current, name) in
+            ["", "current-context: '',"].into_iter().flat_map(|it| names.map(|name| (it, name)))
+        {
+            for context in
+                ["context: {}", "context: {cluster: '', user: ''}", "context: {cluster: null}", "x: y"]
+            {
+                let text = format!(
+                    "{{{current} contexts: [{{name: other}}, {{{name} {context}}}],
+                      clusters: [{{{name} cluster: {{server: a}}}}], users: [{{{name} user: {{username: b}}}}]}}"
+                );
+                assert_eq!(selected(&[&text]), "a b", "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn empty_current_context_loses_to_a_later_one_and_selects_no_named_context() {
+        let unnamed = "{current-context: '', contexts: [{}], clusters: [{cluster: {server: unnamed}}]}";
+        let named =
+            "contexts: [{name: n, context: {cluster: n}}]\nclusters: [{name: n, cluster: {server: named}}]";
+        assert_eq!(selected(&[named, unnamed]), "unnamed ");
+        assert_eq!(selected(&[unnamed, named, "current-context: n"]), "named ");
+        assert!(selected(&[named]).ends_with("failed to determine current context"));
     }
 
     #[test]
