@@ -13,7 +13,7 @@ use crate::wire::varint::{text_of, valid_fields};
 use crate::wire::{Mask, PodEdit, PodView, format_rfc3339, number};
 
 /// Encodes a Pod that has only the metadata in `visible`. `revision` becomes its resource version, which
-/// every client needs. With an `owner`, the pod has what the kubelet adds to the mirror of a static pod.
+/// every client needs. With an `owner`, a static pod has the owner reference of its mirror pod.
 pub(super) fn served_metadata(
     record: &Record,
     revision: Revision,
@@ -41,13 +41,16 @@ pub(super) fn served_metadata(
         edit.creation_timestamp(seconds);
     }
 
-    if let Some(owner) = owner {
-        if let Some(hash) = PodView::of_metadata(visible_metadata).annotation(CONFIG_HASH) {
-            edit.annotation(CONFIG_MIRROR, &hash);
-        }
-        if visible.contains("metadata.ownerReferences") {
-            edit.owner(&node_reference(record, owner).encode_to_vec());
-        }
+    // By this annotation, clients of the API server find the pod of a static pod's container.
+    let looks_like_mirror = owner.is_some() || (dialect == Dialect::ApiServer && stored.is_static());
+    if looks_like_mirror && let Some(hash) = PodView::of_metadata(visible_metadata).annotation(CONFIG_HASH) {
+        edit.annotation(CONFIG_MIRROR, &hash);
+    }
+
+    if let Some(owner) = owner
+        && visible.contains("metadata.ownerReferences")
+    {
+        edit.owner(&node_reference(record, owner).encode_to_vec());
     }
 
     // The sources reject malformed metadata.

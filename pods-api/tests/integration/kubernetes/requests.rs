@@ -48,6 +48,22 @@ fn pods_are_listed_and_read() {
 }
 
 #[test]
+fn static_pod_has_the_annotation_of_its_mirror_pod_except_in_the_kubelets_list() {
+    const MIRROR: &str = "kubernetes.io/config.mirror";
+    let server = setup().manifest("web.json", &manifest(WEB, "web", "a")).start();
+    let socket = server.kubernetes_socket();
+    let metadata = |list: Value| list["items"][0]["metadata"].clone();
+    let only_metadata = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+    for accept in ["application/json", only_metadata] {
+        let metadata = metadata(get_as(&socket, "/api/v1/pods", accept).json());
+        assert_eq!(metadata["annotations"][MIRROR], WEB, "{accept}");
+        assert_eq!(metadata["ownerReferences"], Value::Null);
+    }
+    let annotations = &metadata(get(&socket, "/pods").json())["annotations"];
+    assert!(annotations.is_object() && annotations[MIRROR].is_null(), "{annotations}");
+}
+
+#[test]
 fn kubectl_gets_tables_and_metadata_informers_get_metadata() {
     let server = setup().manifest("web.json", &manifest(WEB, "web", "a")).start();
     let socket = server.kubernetes_socket();
