@@ -24,11 +24,22 @@ resources:
 
 # Which clients may call pods-api, and what they see (docs/access.md). Moved agents use RBAC, and need no rule.
 access:
-  # The rules of --allow, in order. Without rules, only root may call. Your rules replace that default. For example:
+  # The agents to admit, each under a name of your choice. An entry leaves the others alone, and null removes it. For example:
+  #   shipper:
+  #     serviceAccount: logging/shipper
+  #     # These are optional. By default, the agent gets all methods, namespaces and fields, but no environment variables.
+  #     methods: [watch, metadata]
+  #     namespaces: [shop, web]
+  #     fields: [metadata, status]
+  #     profile: ""  # Shows the environment variables, too.
+  # The entries come after `rules`, or after root if there are none. So they do not restrict an agent that runs as root.
+  accounts: {}
+  # The rules of --allow, in order. Without rules, root may call. Your rules replace that default. For example:
   #   - serviceaccount=monitoring/agent,profile=no-env
   #   - uid=0
   rules: []
-  # Which users can connect to the sockets. Use quotes: "0666" lets every user connect, and the rules decide.
+  # Which users can connect to the sockets. Use quotes: "0666" lets every user connect, and the rules decide. That is the
+  # default if there are `accounts`, but no `rules` and no `socketGroup`. Otherwise, only root and that group can connect.
   socketMode: ""
   # The ID of a group whose members can connect.
   socketGroup: null

@@ -20,6 +20,8 @@ use crate::wire::varint::text_of;
 #[derive(Debug, Clone)]
 pub struct Policy {
     rules: Vec<Rule>,
+    /// The name of the chart's value `access.accounts`, if the chart has set the rules.
+    chart_accounts: Option<String>,
 }
 
 /// The policy's decision about a caller.
@@ -37,7 +39,7 @@ pub enum Decision {
 impl Policy {
     /// Creates a policy with these rules, in order.
     pub fn new(rules: Vec<Rule>) -> Self {
-        Self { rules }
+        Self { rules, chart_accounts: None }
     }
 
     /// Creates a policy that allows everything for root and for the user of the server.
@@ -46,7 +48,21 @@ impl Policy {
         if uid != 0 {
             rules.push(Rule::everything_for_uid(uid));
         }
-        Self { rules }
+        Self::new(rules)
+    }
+
+    /// Records `--chart-accounts`.
+    pub(crate) fn set_by_chart(self, chart_accounts: Option<String>) -> Self {
+        Self { chart_accounts, ..self }
+    }
+
+    /// Returns the chart's value that admits a subject, as Helm's `--set` takes it.
+    pub(crate) fn chart_value_for(&self, subject: &Subject) -> Option<String> {
+        let accounts = self.chart_accounts.as_ref()?;
+        let Subject::ServiceAccount { namespace, name } = subject else { return None };
+        // The entry must replace no other one, and Helm splits a key at its dots. No name has a `_`.
+        let entry = format!("{namespace}_{}", name.replace('.', "_"));
+        Some(format!("{accounts}.{entry}.serviceAccount={namespace}/{name}"))
     }
 
     /// The rules, in order.
@@ -282,6 +298,18 @@ mod tests {
             assert_eq!(decision(&policy, &Peer { uid: 0, ..peer(place) }), root);
         }
         assert_eq!(policy.remarks(), [""; 0]);
+    }
+
+    #[test]
+    fn chart_has_a_value_only_for_a_service_account() {
+        let subject = |rule: &str| rule.parse::<Rule>().unwrap().subject;
+        let account = subject("serviceaccount=shop/web.v2");
+        assert_eq!(policy(&["uid=0"]).chart_value_for(&account), None);
+
+        let of_chart = policy(&["uid=0"]).set_by_chart(Some("parent.access.accounts".to_owned()));
+        let value = of_chart.chart_value_for(&account).unwrap();
+        assert_eq!(value, "parent.access.accounts.shop_web_v2.serviceAccount=shop/web.v2");
+        assert_eq!(of_chart.chart_value_for(&subject("uid=7")), None);
     }
 
     #[test]

@@ -142,6 +142,10 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_ALLOW", value_delimiter = ';', value_name = "RULE", help_heading = ACCESS,
           value_parser = parse_rule)]
     pub(super) allow: Vec<Rule>,
+    /// Name of the Helm chart's value that admits service accounts. The chart sets this, so that the error of
+    /// a denied call can show the value
+    #[arg(long, env = "PODS_API_CHART_ACCOUNTS", value_name = "VALUE", help_heading = ACCESS)]
+    pub(super) chart_accounts: Option<String>,
     /// Cgroup below which the pods of this node are, like the kubelet's cgroupRoot. Set it if the node runs
     /// in a pod of another cluster or in user.slice. It also keeps other users' cgroups from being taken for
     /// pods

@@ -107,7 +107,8 @@ impl ServeArgs {
             policy: match self.allow {
                 rules if rules.is_empty() => Policy::for_root_and(rustix::process::geteuid().as_raw()),
                 rules => Policy::new(rules),
-            },
+            }
+            .set_by_chart(self.chart_accounts),
             watch_buffer: self.watch_buffer as usize,
             limits: ResourceLimits {
                 connections: self.max_connections.get(),

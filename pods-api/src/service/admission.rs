@@ -269,7 +269,7 @@ impl Service {
         {
             return not_ready;
         }
-        self.refuse(caller, denial.refusal(&caller.peer, &self.store.load()))
+        self.refuse(caller, denial.refusal(&self.policy, &caller.peer, &self.store.load()))
     }
 
     /// Counts and logs a call that the policy refuses.

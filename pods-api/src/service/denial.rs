@@ -20,13 +20,17 @@ pub(super) enum Denial {
 
 impl Denial {
     /// Explains the denial. `pods` is the current snapshot.
-    pub(super) fn refusal(&self, peer: &Peer, pods: &Snapshot) -> Refusal {
+    pub(super) fn refusal(&self, policy: &Policy, peer: &Peer, pods: &Snapshot) -> Refusal {
         let reason = match self {
             Self::NoRule => {
                 let subject = Policy::narrowest_subject(peer, pods);
-                // The first --allow replaces the default rules.
-                let root = if subject == Subject::Uid(0) { "" } else { ", and keep uid=0 for root" };
-                format!("no --allow rule matches this caller; add the rule {subject} to allow it{root}")
+                let advice = match policy.chart_value_for(&subject) {
+                    Some(value) => format!(", by upgrading the chart with --set {value}"),
+                    None if subject == Subject::Uid(0) => String::new(),
+                    // The first --allow replaces the default rules.
+                    None => ", and keep uid=0 for root".to_owned(),
+                };
+                format!("no --allow rule matches this caller; add the rule {subject} to allow it{advice}")
             }
             // A TCP connection without a token.
             Self::Undecided(grant) if !peer.is_known() && peer.user().is_none() => format!(

@@ -1,5 +1,6 @@
 //! What the Helm chart in `deploy/helm` makes of its values. `cluster::helm` installs it.
 
+mod access;
 mod accounts;
 
 use std::fs;
@@ -63,15 +64,33 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
     list.as_array().unwrap().iter().find(|item| item["name"] == name).unwrap_or(&Value::Null)
 }
 
-/// Sorts objects, and removes the labels in which the chart and the manifests differ.
+/// Sorts objects, and removes the labels and the variable in which the chart and the manifests differ.
 fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
     objects.sort_by_key(|object| [object["kind"].to_string(), object["metadata"]["name"].to_string()]);
     for object in &mut objects {
         let labels = &mut object["metadata"]["labels"];
         labels["app.kubernetes.io/name"] = "pods-api".into();
         labels.as_object_mut().unwrap().retain(|name, _| !HELM_LABELS.contains(&name.as_str()));
+        remove_chart_variable(object);
     }
     objects
+}
+
+/// Removes the variable by which a denial names the chart's value.
+fn remove_chart_variable(object: &mut Value) {
+    if let Some(Value::Array(variables)) = object.pointer_mut(&format!("{CONTAINER}/env")) {
+        variables.retain(|variable| variable["name"] != "PODS_API_CHART_ACCOUNTS");
+    }
+}
+
+/// Renders a chart that has this one as its subchart.
+fn render_as_subchart(flags: &[&str]) -> Vec<Value> {
+    let parent = tempfile::tempdir().unwrap();
+    fs::write(parent.path().join("Chart.yaml"), "{apiVersion: v2, name: parent, version: 1.0.0}").unwrap();
+    fs::create_dir(parent.path().join("charts")).unwrap();
+    succeed(Command::new("cp").arg("-r").arg(path()).arg(parent.path().join("charts")));
+    let text = succeed(Command::new(programs::helm()).arg("template").args(flags).arg(parent.path()));
+    serde_saphyr::from_multiple(&text).unwrap()
 }
 
 /// Returns the objects of an overlay in `deploy`. `None` if the test cannot run.
@@ -128,6 +147,7 @@ fn seccomp_overlay_is_the_chart_with_io_uring() {
     overlay["spec"]["template"]["spec"]["initContainers"][0]["env"][1] =
         json!({"name": "SECCOMP_PROFILE", "value": map["data"]["pods-api.json"]});
     let mut chart = find(render(OLDEST_VERSION, "ioUring: {enabled: true}").unwrap(), "DaemonSet");
+    remove_chart_variable(&mut chart);
     for daemonset in [&mut overlay, &mut chart] {
         let volumes = daemonset["spec"]["template"]["spec"]["volumes"].as_array_mut().unwrap();
         volumes.sort_by_key(|volume| volume["name"].to_string());

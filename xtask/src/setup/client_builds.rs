@@ -47,7 +47,7 @@ fn build_go_library(programs: &Path, module: &Path) -> Result<()> {
         go.arg("-race").env("CGO_ENABLED", "1");
         go
     };
-    run(with_race_detector("build").args(["pods-api/clients/go/internal/testagent", "./address"]))?;
+    run(with_race_detector("build").args(["pods-api/clients/go/internal/testagent", ".", "./address"]))?;
     // `cargo xtask check` runs go vet. Here it would read all dependencies once more.
     run(with_race_detector("test").args(["-c", "-vet=off", "pods-api/clients/go/podsapi", "./..."]))
 }

@@ -27,7 +27,8 @@ pub enum Clients {
     ClientGo,
     /// `kubernetes` with client-go 0.34.
     OlderClientGo,
-    /// `testagent`, the example `address`, and `NAME.test` for each package. All have the race detector.
+    /// `testagent`, the examples `pods-client` and `address`, and `NAME.test` for each package. All have the
+    /// race detector.
     GoLibrary,
     /// `tracer`, the example.
     Tracer,

@@ -136,9 +136,9 @@ satisfy the quotas of the namespace.
     fieldRef:
       fieldPath: status.hostIPs
 {{- end }}
-{{- with .Values.access.rules }}
+{{- with include "pods-api.accessRules" . }}
 - name: PODS_API_ALLOW
-  value: {{ include "pods-api.withNarrowRules" (list $ (join ";" .)) | quote }}
+  value: {{ quote . }}
 {{- end }}
 {{- if $listens }}
 - name: PODS_API_KUBERNETES_LISTEN

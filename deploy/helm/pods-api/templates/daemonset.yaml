@@ -46,7 +46,11 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
-            {{- with .Values.access.socketMode }}
+            {{- if not (include "pods-api.hasExtraSetting" (list . "allow")) }}
+            - name: PODS_API_CHART_ACCOUNTS
+              value: {{ include "pods-api.accountsValue" . | quote }}
+            {{- end }}
+            {{- with include "pods-api.socketMode" . }}
             - name: PODS_API_SOCKET_MODE
               value: {{ quote . }}
             {{- end }}

@@ -70,13 +70,7 @@ fn subchart_is_narrow_and_only_its_wide_role_reads_workloads() {
     if !has_helm() {
         return;
     }
-    let parent = tempfile::tempdir().unwrap();
-    fs::write(parent.path().join("Chart.yaml"), "{apiVersion: v2, name: parent, version: 1.0.0}").unwrap();
-    fs::create_dir(parent.path().join("charts")).unwrap();
-    succeed(Command::new("cp").arg("-r").arg(path()).arg(parent.path().join("charts")));
-    let flags = ["template", "--set=pods-api.agents.enabled=true", "--api-versions", POLICY_API];
-    let text = succeed(Command::new(programs::helm()).args(flags).arg(parent.path()));
-    let objects: Vec<Value> = serde_saphyr::from_multiple(&text).unwrap();
+    let objects = render_as_subchart(&["--set=pods-api.agents.enabled=true", "--api-versions", POLICY_API]);
 
     assert_eq!(used_accounts(&objects), NARROW);
     for role in of_kind(&objects, "ClusterRole") {

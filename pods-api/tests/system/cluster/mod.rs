@@ -4,6 +4,7 @@
 //! that failed. The nodes of other tests run at the same time, and their processes and cgroups are visible.
 
 mod accounts;
+mod admission;
 mod agent;
 mod agent_tokens;
 mod calls;
