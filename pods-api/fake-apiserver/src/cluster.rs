@@ -64,6 +64,8 @@ pub struct Cluster {
     pub closures: usize,
     /// The version and the pods of an outdated watch cache, which answers reads with a `resourceVersion`.
     pub stale: Option<(u64, Vec<Object>)>,
+    /// The same for namespaces.
+    pub stale_namespaces: Option<(u64, Vec<Object>)>,
     /// While this is set, watches get no events.
     pub holds_events: bool,
 

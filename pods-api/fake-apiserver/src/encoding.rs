@@ -24,10 +24,9 @@ impl Encoding {
         Response::builder().status(code).header(header::CONTENT_TYPE, media_type).body(body.into()).unwrap()
     }
 
-    pub(crate) fn compressed(self, body: &[u8]) -> Response {
-        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        std::io::Write::write_all(&mut encoder, body).unwrap();
-        let mut response = self.response(200, encoder.finish().unwrap());
+    /// A response whose body consists of results of [`gzip`].
+    pub(crate) fn compressed(self, body: impl Into<Body>) -> Response {
+        let mut response = self.response(200, body);
         response.headers_mut().insert(header::CONTENT_ENCODING, header::HeaderValue::from_static("gzip"));
         response
     }
@@ -108,6 +107,12 @@ impl Encoding {
             }
         }
     }
+}
+
+pub(crate) fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut encoder, bytes).unwrap();
+    encoder.finish().unwrap()
 }
 
 /// Encodes an object with the magic number and a `runtime.Unknown`.

@@ -14,7 +14,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until};
 
 use crate::cluster::Event;
-use crate::encoding::Encoding;
+use crate::encoding::{Encoding, gzip};
 use crate::{Cluster, Disruption, FakeApiServer, Object, Received};
 
 /// The real API server compresses only larger responses.
@@ -28,6 +28,7 @@ pub(crate) struct Read {
     namespace: String,
     pub(crate) name: String,
     has_subresource: bool,
+    accepts_gzip: bool,
     query: HashMap<String, String>,
     pub(crate) encoding: Encoding,
 }
@@ -62,6 +63,7 @@ impl Read {
             namespace: namespace.to_owned(),
             name: rest.get(1).copied().unwrap_or_default().to_owned(),
             has_subresource: rest.len() > 2,
+            accepts_gzip: request.head.headers.get(header::ACCEPT_ENCODING).is_some_and(|it| it == "gzip"),
             query: Query::try_from_uri(&request.head.uri).unwrap().0,
             encoding: if is_protobuf { Encoding::Protobuf(server.0.encode_pod) } else { Encoding::Json },
         }
@@ -89,7 +91,12 @@ impl Read {
 
     /// The outdated watch cache, if that answers this request.
     fn stale<'a>(&self, cluster: &'a Cluster) -> Option<&'a (u64, Vec<Object>)> {
-        cluster.stale.as_ref().filter(|_| self.version().is_some() && self.resource == "pods")
+        let stale = match &*self.resource {
+            "pods" => cluster.stale.as_ref(),
+            "namespaces" => cluster.stale_namespaces.as_ref(),
+            _ => None,
+        };
+        stale.filter(|_| self.version().is_some())
     }
 
     /// The object of a get.
@@ -113,7 +120,7 @@ impl Read {
         Ok((version, objects.into_iter().filter(|object| self.selects(object)).cloned().collect()))
     }
 
-    fn list(&self, cluster: &mut Cluster, accepts_gzip: bool) -> Result<Response, Box<Response>> {
+    fn list(&self, cluster: &mut Cluster) -> Result<Response, Box<Response>> {
         let (version, start, objects) =
             match self.parameter("continue").and_then(|token| token.split_once(':')) {
                 Some((version, start)) => {
@@ -133,8 +140,8 @@ impl Read {
         if !next.is_empty() {
             cluster.paged.insert((self.resource.clone(), version), objects);
         }
-        if accepts_gzip && page.len() > COMPRESSED_FROM_BYTES {
-            return Ok(self.encoding.compressed(&page));
+        if self.accepts_gzip && page.len() > COMPRESSED_FROM_BYTES {
+            return Ok(self.encoding.compressed(gzip(&page)));
         }
         Ok(self.encoding.response(200, page))
     }
@@ -200,9 +207,7 @@ impl FakeApiServer {
         if read.resource.is_empty() {
             return read.encoding.response(200, "{}");
         } else if read.name.is_empty() {
-            let accepts_gzip =
-                request.head.headers.get(header::ACCEPT_ENCODING).is_some_and(|it| it == "gzip");
-            return read.list(&mut cluster, accepts_gzip).unwrap_or_else(|refusal| *refusal);
+            return read.list(&mut cluster).unwrap_or_else(|refusal| *refusal);
         }
         match read.object(&cluster) {
             Some(object) => read.encoding.response(200, read.encoding.object(&object)),
@@ -212,7 +217,12 @@ impl FakeApiServer {
 
     fn watch(self, read: Read) -> Result<Response, Box<Response>> {
         let cluster = self.lock();
-        let (events, version) = read.first_events(&cluster)?;
+        let (mut events, version) = read.first_events(&cluster)?;
+        // As since Kubernetes 1.37, a streaming list is compressed anew for each flush.
+        let is_compressed = read.accepts_gzip && read.query.contains_key("sendInitialEvents");
+        if is_compressed {
+            events = events.chunks(500).map(<[_]>::concat).collect();
+        }
         let seconds = read.parameter("timeoutSeconds").map_or(u32::MAX.into(), |it| it.parse().unwrap());
         let is_due = |(at, event): &(u64, Event)| *at > version && matches!(event, Event::Change { .. });
         let encoding = read.encoding;
@@ -229,9 +239,12 @@ impl FakeApiServer {
             end: now + Duration::from_secs(seconds),
             has_ended: version < cluster.compacted,
         };
-        let pieces =
-            stream::unfold(watch, async |mut watch| Some((watch.next().await?.map(Bytes::from), watch)));
-        Ok(encoding.response(200, Body::from_stream(pieces)))
+        let pieces = stream::unfold(watch, move |mut watch| async move {
+            let piece = watch.next().await?.map(|piece| if is_compressed { gzip(&piece) } else { piece });
+            Some((piece.map(Bytes::from), watch))
+        });
+        let body = Body::from_stream(pieces);
+        Ok(if is_compressed { encoding.compressed(body) } else { encoding.response(200, body) })
     }
 }
 

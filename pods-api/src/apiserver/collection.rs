@@ -6,20 +6,23 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::page_splitter::PageSplitter;
 use super::request::{ACCEPT_PODS, RESPONSE_TIMEOUT, ResponseBody};
 use super::response::{ListPage, read_event, read_page};
 use super::{
-    ApiServerError, EventSplitter, Identity, MalformedResponse, MediaType, Requests, ResourceVersion,
-    WatchEvent, encode,
+    ApiServerError, Backoff, EventSplitter, Identity, MalformedResponse, MediaType, Requests,
+    ResourceVersion, WatchEvent, encode,
 };
 use crate::util::memory::{ListBudget, ListLimit};
 
 /// How long a watch may be silent. The API server sends a bookmark each minute, but after a restart only once
 /// an object of the resource has changed.
 const SILENCE_LIMIT: Duration = Duration::from_secs(150);
+
+/// How often a refused page is requested again before its list fails, as in client-go.
+const MAX_PAGE_REPEATS: usize = 10;
 
 /// An object of a [`Collection`].
 pub(crate) trait Object {
@@ -71,7 +74,7 @@ pub(super) enum Freshness {
     Cached,
     /// This version or a newer one, from the cache.
     NotOlderThan(ResourceVersion),
-    /// The latest version. The API server must read it from etcd.
+    /// The latest version. The API server must ask etcd.
     Latest,
 }
 
@@ -85,12 +88,6 @@ pub(super) struct OpenWatch {
 }
 
 impl<T: Object> Collection<T> {
-    /// Only the watch cache has an index of pods by node, so pods are listed from there. Other collections
-    /// can be large, and only etcd serves them in pages.
-    pub(super) fn is_listed_from_cache(&self) -> bool {
-        self.resource == Resource::Pods
-    }
-
     /// Lists the objects. Also returns the watch that continues the list, if the list was a streaming one.
     pub(super) async fn list(
         &self,
@@ -102,11 +99,9 @@ impl<T: Object> Collection<T> {
             Freshness::NotOlderThan(version) => format!("&resourceVersion={version}"),
             Freshness::Latest => String::new(),
         };
-        if self.is_listed_from_cache() {
-            match self.streaming_list(api, &version_query).await {
-                Err(error) if error.suggests_ordinary_list() => tracing::debug!(%error, "no streaming list"),
-                result => return result,
-            }
+        match self.streaming_list(api, &version_query).await {
+            Err(error) if error.suggests_ordinary_list() => tracing::debug!(%error, "no streaming list"),
+            result => return result,
         }
 
         // As in client-go. A smaller page of plain namespaces would be too short for compression.
@@ -118,38 +113,70 @@ impl<T: Object> Collection<T> {
         };
         let mut objects = Vec::new();
         let mut budget = self.list_limit.budget();
-        let mut page = self.page(api, &query, &mut budget, &mut objects).await?;
+        // A refusal of the first page discards nothing, and the owner must learn of an overload. For pods, it
+        // decides at once who answers the agents.
+        let repeats = if self.resource == Resource::Pods { 0 } else { 1 };
+        let response = self.request_page(api, &query, repeats).await?;
+        let mut page = self.read_items(response, &mut budget, &mut objects).await?;
         // All pages have the version of the first one.
         let version = page.version;
         while !page.next.is_empty() {
             let query = format!("{limit}&continue={}", encode(&page.next));
-            page = self.page(api, &query, &mut budget, &mut objects).await?;
+            let response = self.request_page(api, &query, MAX_PAGE_REPEATS).await?;
+            page = self.read_items(response, &mut budget, &mut objects).await?;
         }
         Ok((objects, version, None))
     }
 
-    /// The version that a list would have now.
-    pub(super) async fn latest_version(&self, api: &Requests) -> Result<ResourceVersion, ApiServerError> {
-        Ok(self.page(api, "limit=1", &mut self.list_limit.budget(), &mut Vec::new()).await?.version)
+    /// Returns the latest state of the object with this name, if it exists, and the version that a list would
+    /// have now. It needs only the permission to list.
+    pub(crate) async fn latest(
+        &self,
+        api: &Requests,
+        name: &str,
+    ) -> Result<(Option<T>, ResourceVersion), ApiServerError> {
+        let response = self.get(api, "list", Some(name), "limit=1").await?;
+        let mut objects = Vec::new();
+        let page = self.read_items(response, &mut self.list_limit.budget(), &mut objects).await?;
+        Ok((objects.pop(), page.version))
     }
 
     /// Opens a watch. It ends at a random time, so that the nodes do not reconnect together.
     pub(super) async fn watch(&self, api: &Requests, query: &str) -> Result<OpenWatch, ApiServerError> {
-        let seconds = fastrand::u64(if self.is_listed_from_cache() { 300..600 } else { 1800..3600 });
+        let seconds = fastrand::u64(if self.resource == Resource::Pods { 300..600 } else { 1800..3600 });
         let query = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds={seconds}&{query}");
-        let body = self.get(api, "watch", &query).await?;
+        let body = self.get(api, "watch", self.selected.as_deref(), &query).await?;
         Ok(OpenWatch { splitter: EventSplitter::new(body.media_type), body, last_piece: Instant::now() })
     }
 
-    /// Adds the objects of one page to `objects`, and counts them in the budget.
-    async fn page(
+    /// Requests a page. If the API server is busy, waits as long as it asks for, and repeats the request.
+    async fn request_page(
         &self,
         api: &Requests,
         query: &str,
+        max_repeats: usize,
+    ) -> Result<ResponseBody, ApiServerError> {
+        let mut backoff = Backoff::default();
+        let mut repeats = 0;
+        loop {
+            match self.get(api, "list", self.selected.as_deref(), query).await {
+                Err(error) if error.is_transient_refusal() && repeats < max_repeats => {
+                    tracing::debug!(%error, "repeating the request for a page");
+                    sleep(backoff.next(error.retry_after())).await;
+                    repeats += 1;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Adds the objects of one page to `objects`, and counts them in the budget.
+    async fn read_items(
+        &self,
+        mut response: ResponseBody,
         budget: &mut ListBudget,
         objects: &mut Vec<T>,
     ) -> Result<ListPage, ApiServerError> {
-        let mut response = self.get(api, "list", query).await?;
         let media_type = response.media_type;
         let mut add = |item: Bytes, budget: &mut ListBudget| -> Result<(), ApiServerError> {
             if let Some(object) = self.decode_listed(media_type, &item, budget)? {
@@ -169,12 +196,10 @@ impl<T: Object> Collection<T> {
             }
         }
 
-        // A page in JSON still has its items.
-        let unreturned_bytes = splitter.unreturned_bytes();
-        let mut page = read_page(media_type, &splitter.finish()?)?;
-        let item_bytes: usize = page.items.iter().map(Bytes::len).sum();
         // The bytes around the items count, too, so that a list of empty pages ends.
-        budget.spend(unreturned_bytes.saturating_sub(item_bytes))?;
+        budget.spend(splitter.unreturned_bytes())?;
+        let mut page = read_page(media_type, &splitter.finish()?)?;
+        // The splitter leaves what it does not recognize as an item.
         for item in page.items.drain(..) {
             add(item, budget)?;
         }
@@ -230,11 +255,17 @@ impl<T: Object> Collection<T> {
         timeout(RESPONSE_TIMEOUT, read).await.unwrap_or(Err(ApiServerError::EndlessList))
     }
 
-    async fn get(&self, api: &Requests, verb: &str, query: &str) -> Result<ResponseBody, ApiServerError> {
+    async fn get(
+        &self,
+        api: &Requests,
+        verb: &str,
+        selected: Option<&str>,
+        query: &str,
+    ) -> Result<ResponseBody, ApiServerError> {
         // The API server allows a kubelet's credentials only these selectors.
         let is_of_pods = self.resource == Resource::Pods;
         let field = if is_of_pods { "spec.nodeName" } else { "metadata.name" };
-        let selector = match &self.selected {
+        let selector = match selected {
             Some(value) => format!("fieldSelector={field}%3D{}&", encode(value)),
             None => String::new(),
         };
@@ -244,7 +275,7 @@ impl<T: Object> Collection<T> {
             return api.get(&self.identity, &target, ACCEPT_PODS, &action).await;
         }
         // Each node lists all namespaces of the cluster, but only its own pods.
-        api.get_objects(&self.identity, &target, verb == "list", &action).await
+        api.get_objects(&self.identity, &target, &action).await
     }
 }
 

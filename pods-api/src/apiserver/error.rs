@@ -152,6 +152,22 @@ impl ApiServerError {
         }
     }
 
+    /// Whether the API server has refused a request that it may accept in a moment.
+    pub(super) fn is_transient_refusal(&self) -> bool {
+        matches!(self, Self::Refused { status, .. } if matches!(status.code, 429 | 500..))
+    }
+
+    /// Describes the error without advice, if that can be wrong: an API server that starts denies everything
+    /// until it has read its roles.
+    pub(crate) fn describe_unconfirmed(&self) -> String {
+        match self {
+            Self::Forbidden { action, .. } => {
+                format!("the API server has refused to {action}, possibly because it is starting")
+            }
+            _ => self.to_string(),
+        }
+    }
+
     /// The HTTP status, if the API server has answered with an error.
     pub(crate) fn code(&self) -> Option<u16> {
         match self {

@@ -116,7 +116,7 @@ impl Health {
 
 impl Availability {
     /// Records the result of a health check, which is `None` if there was no answer.
-    pub(super) fn record(&mut self, check: Option<(Verdict, Health)>, now: Instant) {
+    pub(crate) fn record(&mut self, check: Option<(Verdict, Health)>, now: Instant) {
         let (verdict, health) = check.unwrap_or((Verdict::Failed, Health::Unreachable));
         if health == Health::Unreachable {
             self.last_unreachable = Some(now);

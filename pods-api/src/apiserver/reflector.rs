@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::collection::{Freshness, OpenWatch};
 use super::retry::RetryDelay;
-use super::{ApiServerError, Collection, Connect, Object, Requests, ResourceVersion, WatchEvent};
+use super::{ApiServerError, Collection, Connect, Object, Requests, Resource, ResourceVersion, WatchEvent};
 
 /// The loop. Its owner calls [`Reflector::next`] again and again, and [`Reflector::retry`] after each error.
 pub(crate) struct Reflector<T> {
@@ -63,18 +63,15 @@ enum NextRequest {
     List(Freshness),
     /// A watch that continues after this version.
     Watch(ResourceVersion),
-    /// The same, after a check that the cluster has reached this version.
-    CheckedWatch(ResourceVersion),
 }
 
 impl<T: Object> Reflector<T> {
     pub(crate) fn new(connect: Connect<Client>, collection: Collection<T>) -> Self {
-        let freshness = if collection.is_listed_from_cache() { Freshness::Cached } else { Freshness::Latest };
         Self {
             connect,
             collection,
             state: State::Waiting(Instant::now()),
-            next_request: NextRequest::List(freshness),
+            next_request: NextRequest::List(Freshness::Cached),
             list_version: ResourceVersion::default(),
             retry_delay: RetryDelay::default(),
         }
@@ -107,20 +104,12 @@ impl<T: Object> Reflector<T> {
                 Ok(Event::Listed(objects, version))
             }
             // Open the watch, unless the list has done so.
-            (
-                State::Connected(requests, watch),
-                NextRequest::Watch(version) | NextRequest::CheckedWatch(version),
-            ) => {
-                if let NextRequest::CheckedWatch(_) = self.next_request {
-                    let latest = self.collection.latest_version(requests).await?;
-                    require_newer(version, latest)?;
-                }
+            (State::Connected(requests, watch), NextRequest::Watch(version)) => {
                 let watch = match watch.take() {
                     Some(watch) => watch,
                     None => self.collection.watch(requests, &format!("resourceVersion={version}")).await?,
                 };
                 self.state = State::Watching(watch, Instant::now());
-                self.next_request = NextRequest::Watch(version);
                 Ok(Event::Watching)
             }
             // Read an event, and remember its version for a later attempt.
@@ -151,26 +140,42 @@ impl<T: Object> Reflector<T> {
     /// Returns the first request of the attempt that follows `error`.
     fn request_after(&self, error: &ApiServerError) -> NextRequest {
         use ApiServerError::{Gone, OlderVersion, Silent};
-        use NextRequest::{CheckedWatch, List, Watch};
-        let is_from_cache = self.collection.is_listed_from_cache();
+        use NextRequest::{List, Watch};
         match (error, self.next_request) {
             // The watch had got beyond the list, and then its version has expired.
-            (Gone(_), Watch(version)) if is_from_cache && version != self.list_version => {
+            (Gone(_), Watch(version)) if version != self.list_version => {
                 List(Freshness::NotOlderThan(version))
             }
             // The cache of the API server returned a version from which no watch can continue, so bypass the
             // cache.
             (Gone(_) | OlderVersion { .. }, _) => List(Freshness::Latest),
             // Either the connection is dead, or the cluster was restored from a backup. After a restore, the
-            // watch waits for a version that the cluster reaches only much later.
-            (Silent(_), Watch(version)) if is_from_cache => List(Freshness::NotOlderThan(version)),
-            (Silent(_), Watch(version)) => CheckedWatch(version),
+            // watch waits for a version that the cluster reaches only much later. The owner of the other
+            // resources finds that out with `Collection::latest`, which costs less than a list of all namespaces.
+            (Silent(_), Watch(version)) if self.collection.resource == Resource::Pods => {
+                List(Freshness::NotOlderThan(version))
+            }
             (_, unchanged) => unchanged,
         }
     }
 
-    /// Continues with a list, because the owner has dropped its objects, or the cluster may be another one.
-    /// Ends an open watch.
+    pub(crate) fn collection(&self) -> &Collection<T> {
+        &self.collection
+    }
+
+    /// Ends the attempt, unless it has ended. The next one has the current credentials.
+    pub(crate) fn reconnect(&mut self) {
+        if !matches!(self.state, State::Waiting(_)) {
+            self.state = State::Waiting(Instant::now());
+        }
+    }
+
+    /// Makes the next attempt begin with a list that has at least this version. Call this between attempts.
+    pub(crate) fn list_from(&mut self, version: ResourceVersion) {
+        self.next_request = NextRequest::List(Freshness::NotOlderThan(version));
+    }
+
+    /// Continues with a list of the latest version, because the cluster may be another one. Ends an open watch.
     pub(crate) fn list_again(&mut self) {
         if let State::Watching(..) = self.state {
             self.state = State::Waiting(Instant::now());

@@ -21,7 +21,7 @@ use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::credentials::{CredentialsUnavailable, KeepsConnection, RejectedCredentials};
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
-use super::{ApiServerError, ConnectError, Health, Identity, retry_after};
+use super::{ApiServerError, ConnectError, Health, Identity, Verdict, retry_after};
 
 /// The `Accept` header for pods. Some servers and proxies only support JSON.
 pub(super) const ACCEPT_PODS: &str = "application/vnd.kubernetes.protobuf,application/json;q=0.9";
@@ -79,6 +79,15 @@ impl Requests {
         Ok(health != Health::WithoutDatabase)
     }
 
+    /// Asks whether the API server is ready. Returns `None` if there is no answer.
+    pub(crate) async fn check_health(&self) -> Option<(Verdict, Health)> {
+        Health::check(async |request| {
+            let response = self.0.send(request.map(|()| Body::empty())).await.ok()?;
+            Some(response.map(axum::body::Body::new))
+        })
+        .await
+    }
+
     /// Reads a whole response in JSON, up to `limit` bytes. See [`Requests::get`].
     pub(crate) async fn read(
         &self,
@@ -102,20 +111,16 @@ impl Requests {
         self.open(identity, Request::get(target).header(ACCEPT, accept), action).await
     }
 
-    /// Like [`Requests::get`], for a list or a watch of the Node or of namespaces in JSON. With
-    /// `asks_for_gzip`, the API server compresses a response from 128 KiB on.
+    /// Like [`Requests::get`], for a list or a watch of the Node or of namespaces in JSON. The API
+    /// server compresses a list from 128 KiB on, and since Kubernetes 1.37 a streaming list.
     pub(super) async fn get_objects(
         &self,
         identity: &Identity,
         target: &str,
-        asks_for_gzip: bool,
         action: &str,
     ) -> Result<ResponseBody, ApiServerError> {
-        let mut request = Request::get(target).header(ACCEPT, ACCEPT_JSON).extension(KeepsConnection);
-        if asks_for_gzip {
-            request = request.header(ACCEPT_ENCODING, "gzip");
-        }
-        self.open(identity, request, action).await
+        let request = Request::get(target).header(ACCEPT, ACCEPT_JSON).header(ACCEPT_ENCODING, "gzip");
+        self.open(identity, request.extension(KeepsConnection), action).await
     }
 
     async fn open(
@@ -196,7 +201,8 @@ fn pieces_of(head: &Parts, body: Body) -> BoxStream<'static, io::Result<Bytes>> 
         return pieces.boxed();
     }
     let mut decoder = GzipDecoder::new(StreamReader::new(pieces));
-    // This reads the body to its end, so that the connection can serve the next request.
+    // A watch has a member for each flush. This also reads a list to its end, so that the connection can serve
+    // the next request.
     decoder.multiple_members(true);
     ReaderStream::with_capacity(decoder, DECOMPRESSED_PIECE_BYTES).boxed()
 }

@@ -1,7 +1,7 @@
 //! The check `memory`: whether the server would still fit into the limit of its cgroup in a restart. Also the
 //! limits of lists and of the caches.
 //!
-//! The check follows from the size of the pods and from the measured heap. It ignores the cgroup's usage,
+//! The check follows from the size of the pods and of the namespaces, and from the measured heap. It ignores the cgroup's usage,
 //! which includes the page cache, and the server's own caches, which give way.
 
 use std::sync::Arc;
@@ -56,7 +56,7 @@ fn within_machine(limit: Option<CgroupLimit>) -> MemoryLimit {
     limit.map(with_setting).filter(|limit| limit.bytes < machine.bytes).unwrap_or(machine)
 }
 
-/// Returns the limit for lists of pods, which follows the available memory.
+/// Returns the limit for lists, which follows the available memory.
 pub(super) fn list_limit(cgroup: Arc<MemoryCgroup>) -> ListLimit {
     ListLimit::following(move || available_for_lists(&cgroup))
 }
@@ -72,8 +72,12 @@ pub(super) fn heap_bytes() -> u64 {
 pub(super) fn check(limit: MemoryLimit, usage: &MemoryUse, is_list_refused: bool) -> ReadinessCheck {
     let needed_bytes = usage.needed_bytes();
     let needed_mib = needed_bytes.div_ceil(MIB);
+    let namespaces = match usage.namespace_bytes / MIB {
+        0 => String::new(),
+        mib => format!(", {mib} MiB of namespaces"),
+    };
     let need = format!(
-        "with {} MiB of pods and a heap of {} MiB, a restart needs up to {needed_mib} MiB",
+        "with {} MiB of pods{namespaces} and a heap of {} MiB, a restart needs up to {needed_mib} MiB",
         usage.pod_bytes / MIB,
         usage.heap_bytes / MIB
     );
@@ -115,7 +119,8 @@ mod tests {
     #[test]
     fn request_of_the_chart_holds_a_thousand_large_pods_or_a_full_node() {
         for (pod_bytes, runtime_pods) in [(1_000 * 30_000, 0), (500 * 30_000, 500)] {
-            let check = check_of(128, MemoryUse { pod_bytes, runtime_pods, has_ebpf: true, heap_bytes: 0 });
+            let check =
+                check_of(128, MemoryUse { pod_bytes, runtime_pods, has_ebpf: true, ..MemoryUse::default() });
             assert_eq!(check.state, CheckState::Ok, "{}", check.detail);
         }
     }
@@ -123,14 +128,27 @@ mod tests {
     #[test]
     fn restart_that_does_not_fit_names_the_limit_that_is_enough() {
         for (has_ebpf, heap_mib, enough_mib) in [(false, 214, 478), (true, 214, 494), (true, 465, 643)] {
-            let usage =
-                MemoryUse { pod_bytes: 175 * MIB, runtime_pods: 0, has_ebpf, heap_bytes: heap_mib * MIB };
+            let usage = MemoryUse {
+                pod_bytes: 175 * MIB,
+                has_ebpf,
+                heap_bytes: heap_mib * MIB,
+                ..MemoryUse::default()
+            };
             let check = check_of(enough_mib - 1, usage);
             assert_eq!(check.state, CheckState::Degraded, "{}", check.detail);
             let advice = format!("raise resources.limits.memory to at least {enough_mib} MiB");
             assert!(check.detail.contains(&advice), "{}", check.detail);
             assert_eq!(check_of(enough_mib, usage).state, CheckState::Ok);
         }
+    }
+
+    #[test]
+    fn namespaces_count_like_pods() {
+        let usage = MemoryUse { pod_bytes: 20 * MIB, namespace_bytes: 60 * MIB, ..MemoryUse::default() };
+        let check = check_of(239, usage);
+        assert_eq!(check.state, CheckState::Degraded);
+        assert!(check.detail.contains("60 MiB of namespaces"), "{}", check.detail);
+        assert_eq!(check_of(240, usage).state, CheckState::Ok);
     }
 
     #[test]

@@ -12,7 +12,7 @@ mod sources;
 mod transport;
 
 pub(crate) use kernel::{ebpf, kernel};
-pub(crate) use pods::{outage, store, watch};
+pub(crate) use pods::{namespaces, outage, store, watch};
 pub(crate) use process::{caches, checks, cpu_wait, log, memory_limit, process};
 pub(crate) use requests::{agents, kubernetes_requests, refusals, requests, shares};
 pub(crate) use scrape::{Families, Scrape};

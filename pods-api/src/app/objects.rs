@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::clients::DRAIN_TIMEOUT;
 use super::kubernetes::TcpAddresses;
+use super::memory::list_limit;
 use super::node::LocalNode;
 use super::pipeline::Pipeline;
 use crate::apiserver::HealthMonitor;
@@ -56,7 +57,10 @@ impl ObjectTasks {
         let objects = self.objects.clone();
         let facts = self.facts.clone();
         let pods = pipeline.store.snapshots();
-        self.follower.spawn(async move { objects.follow(&api_server, facts, &pods).await });
+        let store = pipeline.store.clone();
+        let limit = list_limit(pipeline.memory.clone()).of_namespaces(move || store.load().held_bytes());
+        let limit_of_saver = limit.clone();
+        self.follower.spawn(async move { objects.follow(&api_server, facts, &pods, limit).await });
 
         if let Some(node) = self.served_node.clone() {
             let hub = pipeline.hub.clone();
@@ -66,7 +70,7 @@ impl ObjectTasks {
 
         let objects = self.objects.clone();
         let stop = self.stop_saving.clone().cancelled_owned();
-        self.saver.spawn(async move { objects.keep_saved(stop).await });
+        self.saver.spawn(async move { objects.keep_saved(limit_of_saver, stop).await });
     }
 
     /// Saves the objects a last time. A disk that hangs delays this only for a while.

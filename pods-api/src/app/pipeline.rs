@@ -9,6 +9,7 @@ use super::sources::RunningSources;
 use crate::access::Shares;
 use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
+use crate::objects::ClusterObjects;
 use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
 use crate::service::OpenLists;
 use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup};
@@ -30,6 +31,7 @@ pub(super) struct Pipeline {
     pub(super) kernel: KernelThread,
     pub(super) sources: RunningSources,
     pub(super) memory: Arc<MemoryCgroup>,
+    pub(super) objects: Arc<ClusterObjects>,
     store_thread: StoreThread,
     /// Locked by the control thread during the start, and then by the thread `disk`.
     revisions: Arc<Mutex<RevisionMark>>,
@@ -63,8 +65,10 @@ impl Pipeline {
         // comes before the sources, and the thread after them.
         let processes = programs.as_ref().map(|programs| programs.processes.clone());
         let view = KernelView::new(processes).map_err(AppError::start("the kernel thread"))?;
+        let objects = node.objects.clone();
         let memory = Arc::new(MemoryCgroup::of_this_process());
-        let list_limit = super::memory::list_limit(memory.clone());
+        let cached = objects.clone();
+        let list_limit = super::memory::list_limit(memory.clone()).of_pods(move || cached.namespace_bytes());
         let sources = RunningSources::start(config, node, &store, unsaved, &view, &list_limit)?;
         let kernel = start_kernel_thread(config, programs, view, &store, &sources)?;
 
@@ -76,6 +80,7 @@ impl Pipeline {
             kernel,
             sources,
             memory,
+            objects,
             store_thread,
             revisions: Arc::new(revisions.into()),
         })

@@ -23,6 +23,7 @@ use crate::api::grpc::GrpcServer;
 use crate::app::metrics;
 use crate::app::telemetry::LogOutput;
 use crate::net::transport::{ReactorMonitor, ReactorStatus};
+use crate::objects::ClusterObjects;
 use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use crate::source::kernel::{EbpfState, EbpfUnavailable, KernelView, MemoryCgroup};
 use crate::state::{SaveReport, oldest_write};
@@ -40,6 +41,7 @@ pub(super) struct StatusView {
     sources: SourceReports,
     kernel: Arc<KernelView>,
     memory: Arc<MemoryCgroup>,
+    objects: Arc<ClusterObjects>,
     pub(super) ebpf: EbpfState,
     reactor: ReactorMonitor,
     main_socket: Arc<OwnSocket>,
@@ -66,6 +68,7 @@ impl StatusView {
             sources: pipeline.sources.reports(),
             kernel: pipeline.kernel.view.clone(),
             memory: pipeline.memory.clone(),
+            objects: pipeline.objects.clone(),
             ebpf,
             reactor: clients.reactor.monitor(),
             main_socket: clients.main_socket.clone(),
@@ -160,6 +163,7 @@ impl StatusView {
         let runtime = self.sources.container_runtime.as_ref();
         MemoryUse {
             pod_bytes: self.service.store.load().held_bytes() as u64,
+            namespace_bytes: self.objects.namespace_bytes() as u64,
             runtime_pods: runtime.map_or(0, |runtime| runtime.report().pods as u64),
             has_ebpf: self.ebpf.is_ok(),
             heap_bytes: memory::heap_bytes(),
@@ -264,6 +268,7 @@ impl StatusView {
         let SourceReports { api_server, upstream, manifests, container_runtime, .. } = &self.sources;
         let undecodable = decoding::total(store.stats(), container_runtime.as_deref());
         metrics::store(scrape, store, undecodable)?;
+        metrics::namespaces(scrape, &self.objects)?;
 
         metrics::source_ages(scrape, self.sources.last_successes())?;
         if let Some(status) = api_server {

@@ -5,19 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::object::ClusterObject;
+use super::saved::SavedObjects;
 use crate::apiserver::SLOW_RESPONSE;
 use crate::pod::{NodeName, PodUid, Revision, Snapshot};
-use crate::state::saved_file::shared_values;
 
 /// The size of the changes that are kept. An open watch that needs an older one expires.
 const MAX_HISTORY_BYTES: usize = 2 << 20;
 
 /// How long a client waits for the first list, if no objects are saved.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The namespace whose UID identifies a cluster, by the convention of OpenTelemetry. It cannot be deleted.
+const SYSTEM_NAMESPACE: &str = "kube-system";
 
 pub(crate) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
 
@@ -31,6 +33,8 @@ pub(crate) struct CachedObjects {
     /// The node for which the objects were requested.
     pub(super) node: String,
     pub(crate) objects: ObjectsByName,
+    /// The memory that the objects take.
+    pub(super) bytes: usize,
     /// The objects have all changes up to this version. 0 if there was no list.
     pub(crate) version: Revision,
     /// Counts how often the objects were replaced. Each replacement expires the open watches.
@@ -74,12 +78,12 @@ pub(crate) enum ObjectsState {
     Starting(Instant),
     Current,
     /// The watch is interrupted for this reason, which agents would meet, too.
-    Behind(FollowProblem),
+    Behind(String),
     /// The API server works, but this server cannot follow it.
     Stale(FollowProblem),
 }
 
-/// Why an attempt to list or watch has failed.
+/// Why this server cannot follow an API server that works.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FollowProblem {
     pub(crate) reason: String,
@@ -100,28 +104,28 @@ pub(crate) struct ObjectChange {
 #[derive(Debug)]
 pub(crate) struct VersionExpired;
 
-/// The content of the file in the state directory.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct SavedObjects {
-    node: String,
-    version: u64,
-    #[serde(with = "shared_values")]
-    objects: Vec<Arc<ClusterObject>>,
-}
-
 impl CachedObjects {
-    /// Takes the objects that an earlier process has saved. Call this after [`CachedObjects::start`].
-    pub(super) fn restore(&mut self, SavedObjects { node, version, objects }: SavedObjects) {
-        if self.node == node {
-            self.objects = by_name(objects);
-            self.version = Revision(version);
-            self.oldest = self.version;
+    /// Takes the objects that an earlier process has saved, unless the API server was faster with a list or
+    /// a denial. Call this after [`CachedObjects::start`].
+    pub(super) fn restore(&mut self, saved: SavedObjects) {
+        let is_forbidden = matches!(&self.state, ObjectsState::Stale(problem) if problem.is_forbidden);
+        if self.node != saved.node || self.exist() || is_forbidden {
+            return;
         }
+        self.objects = saved.objects;
+        self.bytes = saved.bytes;
+        self.version = saved.version;
+        self.oldest = saved.version;
     }
 
+    /// Shares the objects, and takes constant time.
     pub(super) fn to_saved(&self) -> SavedObjects {
-        let objects = self.objects.values().cloned().collect();
-        SavedObjects { node: self.node.clone(), version: self.version.0, objects }
+        SavedObjects {
+            node: self.node.clone(),
+            version: self.version,
+            objects: self.objects.clone(),
+            bytes: self.bytes,
+        }
     }
 
     /// Records that an agent on this node needs the objects. Returns whether it is the first.
@@ -142,15 +146,25 @@ impl CachedObjects {
     }
 
     /// Records a failed attempt. Stale objects stay so until the next watch.
-    pub(super) fn interrupt(&mut self, problem: FollowProblem) {
+    pub(super) fn interrupt(&mut self, reason: String) {
         if !matches!(self.state, ObjectsState::Stale(_)) {
-            self.state = ObjectsState::Behind(problem);
+            self.state = ObjectsState::Behind(reason);
         }
     }
 
     /// Whether there was a list, in this process or in an earlier one.
     pub(crate) fn exist(&self) -> bool {
         self.version != Revision::default()
+    }
+
+    /// The object that is least likely to be deleted.
+    pub(super) fn lasting_object(&self) -> Option<&Arc<ClusterObject>> {
+        self.objects.get(SYSTEM_NAMESPACE).or_else(|| self.objects.values().next())
+    }
+
+    /// The UID of the cluster that these namespaces are from.
+    pub(crate) fn cluster_uid(&self) -> Option<String> {
+        cluster_uid(&self.objects)
     }
 
     /// Stores the result of a list at the API server. If it has the same objects as before, the history
@@ -166,6 +180,7 @@ impl CachedObjects {
             }
             self.gap = Some(VersionGap { start: self.version, end: version });
         } else {
+            self.bytes = objects.values().map(|object| object.memory_bytes()).sum();
             self.objects = objects;
             self.oldest = version;
             self.gap = None;
@@ -182,8 +197,10 @@ impl CachedObjects {
         let before = if is_deleted {
             self.objects.remove(&after.name)
         } else {
+            self.bytes += after.memory_bytes();
             self.objects.insert(after.name.clone(), after.clone())
         };
+        self.bytes -= before.as_deref().map_or(0, ClusterObject::memory_bytes);
         self.version = Revision(after.version);
 
         // Evict the oldest changes while the history is too large. A watch that needs them will expire.
@@ -207,6 +224,11 @@ impl CachedObjects {
                 self.deleted.insert(object.name.clone(), DeletedNamespace { object, pods });
             }
         }
+    }
+
+    /// Forgets the deleted namespaces, because they belong to another cluster.
+    pub(super) fn forget_deleted(&mut self) {
+        self.deleted.clear();
     }
 
     /// The object with this name. If there is none, a deleted namespace of which Lookup still finds a pod.
@@ -237,28 +259,10 @@ impl DeletedNamespace {
     }
 }
 
-pub(super) fn by_name(objects: impl IntoIterator<Item = Arc<ClusterObject>>) -> ObjectsByName {
-    objects.into_iter().map(|object| (object.name.clone(), object)).collect()
+pub(super) fn cluster_uid(namespaces: &ObjectsByName) -> Option<String> {
+    namespaces.get(SYSTEM_NAMESPACE).map(|system| system.uid())
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-    use crate::pod::Selector;
-
-    #[test]
-    fn objects_in_the_first_format_are_read_and_written() {
-        let object =
-            json!({"name": "a", "version": 3, "labels": {"team": "red"}, "metadata": "{}", "rest": "}"});
-        let saved = json!({"node": "n1", "version": 10, "objects": [object]}).to_string();
-        let mut cached = CachedObjects::default();
-        cached.start(&"n1".into());
-        cached.restore(serde_json::from_str(&saved).unwrap());
-        assert!(
-            cached.objects.values().all(|object| object.has_labels(&Selector::parse("team=red").unwrap()))
-        );
-        assert_eq!(serde_json::to_string(&cached.to_saved()).unwrap(), saved);
-    }
+pub(super) fn by_name(objects: impl IntoIterator<Item = Arc<ClusterObject>>) -> ObjectsByName {
+    objects.into_iter().map(|object| (object.name.clone(), object)).collect()
 }

@@ -1,20 +1,33 @@
 //! Keeps the cached objects of one kind current.
+//!
+//! A resource version means something only in the cluster that it is from, and after `kubeadm reset` the same
+//! address can lead to another one. A watch from an old version would stay silent there, or mix both clusters.
+//! So before a watch resumes, one cached object is read again. Its UID shows whether the cluster is the same.
 
 use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::maybe_done;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
-use super::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, by_name};
+use super::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, by_name, cluster_uid};
 use super::object::ClusterObject;
 use super::{ObjectCache, ObjectKind};
 use crate::apiserver::{
     ApiServerError, Collection, Event, Health, HealthMonitor, IMPERSONATION_ADVICE, Identity,
-    MalformedResponse, Object, Reflector, Resource, ResourceVersion, RestartReason,
+    MalformedResponse, Object, Reflector, Requests, Resource, ResourceVersion, RestartReason,
 };
-use crate::pod::{ArcCell, ClusterFacts, NodeUid, PodFeed, Revision, Snapshot};
+use crate::pod::{ArcCell, ClusterFacts, PodFeed, Revision, Snapshot};
 use crate::util::memory::ListLimit;
+
+/// How long the first list waits for the saved objects. It is half of the time that a client waits.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const OTHER_CLUSTER: &str = "the API server may be that of another cluster, or restored from a backup";
 
 impl ObjectCache {
     /// Follows the API server from the first request on. Never returns.
@@ -23,13 +36,25 @@ impl ObjectCache {
         api_server: &HealthMonitor,
         facts: watch::Receiver<ClusterFacts>,
         pods: &ArcCell<Snapshot>,
+        limit: ListLimit,
     ) {
-        let collection = self.collection_once_used(api_server).await;
-        self.restore().await;
+        let collection = self.collection_once_used(api_server, limit.clone()).await;
+        let mut reflector = Reflector::new(api_server.client.clone(), collection);
+
+        // The watch cache of an API server can be older than the saved objects.
+        let mut restore = pin!(maybe_done(self.restore(limit.budget())));
+        let is_restored = timeout(RESTORE_TIMEOUT, &mut restore).await.is_ok();
+        if !is_restored {
+            reflector.list_again();
+        } else if self.borrow().exist() {
+            reflector.list_from(ResourceVersion(self.version().0));
+        }
+
         tokio::join!(
+            restore,
             api_server.run(),
             self.note_stalls(facts.clone()),
-            self.reflect(collection, api_server, facts, pods)
+            self.reflect(reflector, api_server, facts, pods)
         );
     }
 
@@ -48,23 +73,24 @@ impl ObjectCache {
     /// Lists and watches, and records why that fails. Never returns.
     async fn reflect(
         &self,
-        collection: Collection<Arc<ClusterObject>>,
+        mut reflector: Reflector<Arc<ClusterObject>>,
         api_server: &HealthMonitor,
         mut facts: watch::Receiver<ClusterFacts>,
         pods: &ArcCell<Snapshot>,
     ) {
-        let mut reflector = Reflector::new(api_server.client.clone(), collection);
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;
-        let mut node = facts.borrow().node_uid.clone();
+        let mut identity_changes = facts.borrow().identity_changes;
         loop {
             let next = tokio::select! {
-                next = reflector.next() => next,
-                // Resource versions belong to one cluster.
-                () = until_node_is_replaced(&mut facts, &mut node) => {
-                    reflector.list_again();
+                biased;
+                // The watch can still be open at the former cluster.
+                () = until_identity_changes(&mut facts, &mut identity_changes) => {
+                    self.interrupt(OTHER_CLUSTER.to_owned());
+                    reflector.reconnect();
                     continue;
                 }
+                next = self.next_event(&mut reflector) => next,
             };
             let error = match next {
                 Ok(event) => {
@@ -80,22 +106,67 @@ impl ObjectCache {
 
             reflector.retry(&error);
             let reason = error.reason();
-            let problem = self.problem_of(&error);
-
-            let is_stale = reason.is_own_fault() && was_ready;
             let is_routine = matches!(reason, RestartReason::Closed | RestartReason::Silent);
-            if is_stale {
-                if problem.is_forbidden {
+            if reason.is_own_fault() && was_ready {
+                let problem = self.problem_of(&error);
+                if problem.is_forbidden && self.borrow().exist() {
                     // `fail` drops the objects.
-                    reflector.list_again();
+                    reflector.list_from(ResourceVersion(self.version().0));
                 }
                 self.fail(problem);
             } else if !is_routine {
-                self.cached.send_modify(|cached| cached.interrupt(problem));
-                api_server.suspect();
-                was_ready = reason.is_own_fault() && api_server.check().await == Health::Ready;
+                was_ready = self.investigate(&error, api_server).await;
             }
         }
+    }
+
+    /// Waits for the next event. Before a watch resumes, makes sure that it continues the cached objects.
+    async fn next_event(
+        &self,
+        reflector: &mut Reflector<Arc<ClusterObject>>,
+    ) -> Result<Event<Arc<ClusterObject>>, ApiServerError> {
+        let event = reflector.next().await?;
+        if let Event::Connected { requests, will_list: false } = &event
+            && !self.can_resume(reflector.collection(), requests).await?
+        {
+            reflector.list_again();
+        }
+        Ok(event)
+    }
+
+    /// Asks whether the cluster is that of the cached objects, and has reached their version.
+    async fn can_resume(
+        &self,
+        collection: &Collection<Arc<ClusterObject>>,
+        requests: &Requests,
+    ) -> Result<bool, ApiServerError> {
+        let Some(known) = self.borrow().lasting_object().cloned() else { return Ok(false) };
+        let (latest, version) = collection.latest(requests, &known.name).await?;
+        let is_same_cluster = latest.is_some_and(|latest| latest.uid() == known.uid());
+        let can_resume = is_same_cluster && version.0 >= self.version().0;
+        if !can_resume {
+            self.interrupt(OTHER_CLUSTER.to_owned());
+        }
+        Ok(can_resume)
+    }
+
+    /// Records an error that may not last. Returns whether it is this server's fault if it happens again.
+    async fn investigate(&self, error: &ApiServerError, api_server: &HealthMonitor) -> bool {
+        // Clients that wait for the first list can also wait for the attempt that confirms a denial.
+        let can_wait = matches!(error, ApiServerError::Forbidden { .. }) && !self.borrow().exist();
+        if !can_wait {
+            self.interrupt(error.describe_unconfirmed());
+        }
+        api_server.suspect();
+        let is_suspect = error.reason().is_own_fault() && api_server.check().await == Health::Ready;
+        if can_wait && !is_suspect {
+            self.interrupt(error.describe_unconfirmed());
+        }
+        is_suspect
+    }
+
+    fn interrupt(&self, reason: String) {
+        self.cached.send_modify(|cached| cached.interrupt(reason));
     }
 
     fn problem_of(&self, error: &ApiServerError) -> FollowProblem {
@@ -113,7 +184,11 @@ impl ObjectCache {
     }
 
     /// Waits until a client asks for the objects. Returns what to list and watch.
-    async fn collection_once_used(&self, api_server: &HealthMonitor) -> Collection<Arc<ClusterObject>> {
+    async fn collection_once_used(
+        &self,
+        api_server: &HealthMonitor,
+        list_limit: ListLimit,
+    ) -> Collection<Arc<ClusterObject>> {
         let mut cached = self.cached.subscribe();
         let _ = cached.wait_for(|cached| cached.state != ObjectsState::Unused).await;
 
@@ -128,7 +203,7 @@ impl ObjectCache {
         Collection {
             resource,
             identity,
-            list_limit: ListLimit::default(),
+            list_limit,
             selected,
             // An unchanged object shares its memory with the cached one.
             decode: Box::new(move |_, text: &Bytes| decode(text, &cached.borrow().objects).map(Some)),
@@ -148,9 +223,13 @@ impl ObjectCache {
             Event::Connected { .. } => {}
             Event::Listed(objects, version) => {
                 let objects = by_name(objects);
-                let missing = cached.objects.values().filter(|old| !objects.contains_key(&old.name));
-                let missing = missing.cloned().collect();
-                keep_deleted(cached, missing);
+                if cluster_uid(&objects) == cluster_uid(&cached.objects) {
+                    let missing = cached.objects.values().filter(|old| !objects.contains_key(&old.name));
+                    let missing = missing.cloned().collect();
+                    keep_deleted(cached, missing);
+                } else {
+                    cached.forget_deleted();
+                }
                 cached.replace(objects, Revision(version.0));
                 // Stale objects stay so until the watch is open, because that can be what is refused.
                 if !matches!(cached.state, ObjectsState::Stale(_)) {
@@ -194,7 +273,7 @@ impl Object for Arc<ClusterObject> {
     }
 
     fn encoded_bytes(&self) -> usize {
-        self.text_bytes()
+        self.memory_bytes()
     }
 }
 
@@ -208,14 +287,13 @@ pub(crate) fn decode(text: &[u8], known: &ObjectsByName) -> Result<Arc<ClusterOb
     }
 }
 
-/// Returns when the source reads a Node with another UID than `known`, and stores that UID. The first UID is
-/// only stored, because it replaces none.
-async fn until_node_is_replaced(facts: &mut watch::Receiver<ClusterFacts>, known: &mut Option<NodeUid>) {
-    loop {
-        let uid = ClusterFacts::other_node(facts, known.as_ref()).await;
-        let previous = known.replace(uid);
-        if previous.is_some() {
-            return;
-        }
-    }
+/// Returns when [`ClusterFacts::identity_changes`] differs from `known`, and stores it. It is cancel safe.
+async fn until_identity_changes(facts: &mut watch::Receiver<ClusterFacts>, known: &mut u64) {
+    let changed = facts
+        .wait_for(|facts| facts.identity_changes != *known)
+        .await
+        .map(|facts| facts.identity_changes)
+        .ok();
+    let Some(changes) = changed else { return std::future::pending().await };
+    *known = changes;
 }

@@ -7,27 +7,33 @@
 mod cached;
 mod follow;
 mod object;
+mod saved;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use tokio::sync::watch::{Receiver, Ref, Sender};
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout_at;
 
 pub(crate) use self::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, VersionExpired};
 pub(crate) use self::follow::decode;
 pub(crate) use self::object::{ClusterObject, ObjectKind};
+use self::saved::{ObjectWriter, SavedObjects};
 use crate::apiserver::HealthMonitor;
 use crate::pod::{ArcCell, ClusterFacts, NodeName, Revision, Snapshot};
-use crate::state::saved_file::SavedFile;
+use crate::state::saved_file::{SavedFile, pause_after};
 use crate::util::blocking::Blocking;
+use crate::util::lock;
+use crate::util::memory::{ListBudget, ListLimit};
 use crate::util::supervisor::supervised;
 
-/// How long the saved objects may take to load. It is half of the time that a client waits.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest pause between two saves. A crash loses the changes of this time.
+const MAX_SAVE_PAUSE: Duration = Duration::from_secs(10);
 
 /// The caches of both kinds.
 pub(crate) struct ClusterObjects {
@@ -41,7 +47,7 @@ pub(crate) struct ObjectCache {
     /// [`ObjectCache::follow`] writes it. Requests, watches and reports read it.
     cached: Sender<CachedObjects>,
     /// `None` without a state directory.
-    file: Option<Arc<SavedFile>>,
+    file: Option<SavedFile>,
 }
 
 impl ClusterObjects {
@@ -60,23 +66,34 @@ impl ClusterObjects {
         }
     }
 
+    /// The memory that the namespaces take.
+    pub(crate) fn namespace_bytes(&self) -> usize {
+        self.namespaces.borrow().bytes
+    }
+
     /// From the first request for a kind on, restores its saved objects and follows the API server. Never returns.
+    ///
+    /// `namespace_limit` applies to the lists of namespaces, and to the saved ones.
     pub(crate) async fn follow(
         &self,
         api_server: &HealthMonitor,
         facts: Receiver<ClusterFacts>,
         pods: &ArcCell<Snapshot>,
+        namespace_limit: ListLimit,
     ) {
         tokio::join!(
-            supervised("Node", self.node.follow(api_server, facts.clone(), pods)),
-            supervised("namespaces", self.namespaces.follow(api_server, facts, pods)),
+            supervised("Node", self.node.follow(api_server, facts.clone(), pods, ListLimit::default())),
+            supervised("namespaces", self.namespaces.follow(api_server, facts, pods, namespace_limit)),
         );
     }
 
     /// Saves the objects after each change. When `stop` completes, saves a last time and returns.
-    pub(crate) async fn keep_saved(&self, stop: impl Future<Output = ()>) {
+    pub(crate) async fn keep_saved(&self, namespace_limit: ListLimit, stop: impl Future<Output = ()>) {
         let stop = stop.shared();
-        tokio::join!(self.node.keep_saved(stop.clone()), self.namespaces.keep_saved(stop));
+        tokio::join!(
+            self.node.keep_saved(ListLimit::default(), stop.clone()),
+            self.namespaces.keep_saved(namespace_limit, stop)
+        );
     }
 }
 
@@ -88,7 +105,7 @@ impl fmt::Debug for ClusterObjects {
 
 impl ObjectCache {
     pub(crate) fn new(kind: ObjectKind, state_directory: Option<&Path>) -> Self {
-        let file = state_directory.map(|directory| Arc::new(SavedFile::new(directory, kind.resource())));
+        let file = state_directory.map(|directory| SavedFile::new(directory, kind.resource()));
         Self { kind, cached: Sender::default(), file }
     }
 
@@ -131,10 +148,12 @@ impl ObjectCache {
         self.cached.borrow().objects.contains_key(name)
     }
 
-    /// Reads the saved objects. A disk that hangs delays the first list by [`RESTORE_TIMEOUT`].
-    async fn restore(&self) {
-        let Some(file) = self.file.clone() else { return };
-        if let Ok(saved) = timeout(RESTORE_TIMEOUT, Blocking::Other.run(move || file.load())).await {
+    /// Reads the saved objects into the cache.
+    async fn restore(&self, budget: ListBudget) {
+        let Some(file) = &self.file else { return };
+        let saved =
+            file.access(Blocking::Other, move |directory, name| SavedObjects::load(directory, name, budget));
+        if let Some(saved) = saved.await {
             self.cached.send_modify(|cached| cached.restore(saved));
         }
     }
@@ -146,7 +165,7 @@ impl ObjectCache {
     }
 
     /// Saves the objects after each change. When `stopped` completes, saves the last change and returns.
-    async fn keep_saved(&self, stopped: impl Future<Output = ()>) {
+    async fn keep_saved(&self, limit: ListLimit, stopped: impl Future<Output = ()>) {
         let Some(file) = &self.file else { return stopped.await };
         let stopped = async {
             stopped.await;
@@ -155,6 +174,24 @@ impl ObjectCache {
                 file.mark_changed();
             }
         };
-        file.keep_saved(|| self.cached.borrow().to_saved(), stopped).await;
+
+        // Only the thread `disk` locks it.
+        let writer = Arc::new(Mutex::new(ObjectWriter::default()));
+        let next_write = || {
+            let objects = self.cached.borrow().to_saved();
+            let writer = writer.clone();
+            move |directory: &Path, name: &str| {
+                let bytes = lock(&writer).save(directory, name, objects)?;
+                Ok(pause_after(bytes).min(MAX_SAVE_PAUSE))
+            }
+        };
+        file.keep_written(next_write, stopped).await;
+
+        let budget = limit.budget();
+        let finish = move |directory: &Path, name: &str| lock(&writer).finish(directory, name, budget);
+        if let Err(error) = file.access(Blocking::Disk, finish).await {
+            let file = self.kind.resource();
+            tracing::warn!(file, %error, "cannot save all objects, so an earlier release would miss their last changes");
+        }
     }
 }

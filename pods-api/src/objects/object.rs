@@ -10,6 +10,9 @@ use serde_json::{Map, Value};
 use crate::pod::{Revision, Selector};
 use crate::wire::json_text;
 
+/// What an object takes beside its texts: its struct, its entry in the map, and the headers of its allocations.
+const OVERHEAD_BYTES: usize = 256;
+
 /// A kind of object that this server caches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum ObjectKind {
@@ -35,6 +38,11 @@ struct SentMetadata {
     uid: Option<String>,
     labels: Option<BTreeMap<String, String>>,
     annotations: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Deserialize)]
+struct UidOnly {
+    uid: Option<String>,
 }
 
 impl ObjectKind {
@@ -112,8 +120,17 @@ impl ClusterObject {
         })
     }
 
+    /// The memory that the object takes in the cache, where its name is also its key.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        OVERHEAD_BYTES + 2 * self.name.len() + self.labels.get().len() + self.text_bytes()
+    }
+
     pub(crate) fn text_bytes(&self) -> usize {
         self.metadata.len() + self.rest.len()
+    }
+
+    pub(crate) fn uid(&self) -> String {
+        serde_json::from_str::<UidOnly>(&self.metadata).ok().and_then(|it| it.uid).unwrap_or_default()
     }
 }
 

@@ -11,6 +11,8 @@ use super::{Namespace, NodeUid};
 pub(crate) struct ClusterFacts {
     /// `None` until the source has read the Node. After `kubeadm reset`, it changes with the cluster.
     pub(crate) node_uid: Option<NodeUid>,
+    /// How often the source has found another CA or another Node, so that the cluster may be another one.
+    pub(crate) identity_changes: u64,
     /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the
     /// first list.
     pub(crate) namespaces: Option<OrdSet<Namespace>>,

@@ -24,6 +24,7 @@ use super::transport::{AgentPool, LogPool};
 use super::{VIEW_LABEL, lock};
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::{ServiceAccountToken, TokenAccount};
+use crate::objects::ObjectKind;
 use crate::pod::{NodeName, PodUid, Record, Snapshot};
 use crate::state::saved_file::{SavedFile, shared_values};
 use crate::wire::number;
@@ -65,6 +66,8 @@ pub(super) struct AgentPod {
     pub(super) has_rule: AtomicBool,
     /// Whether it has the view `node` and writes a Lease, for the report.
     pub(super) may_lead: AtomicBool,
+    /// Whether it has asked for each [`ObjectKind`], for the report.
+    pub(super) reads_objects: [AtomicBool; ObjectKind::ALL.len()],
     pub(super) tokens: Mutex<TokenVerdicts>,
     pub(super) writes: Mutex<OwnWrites>,
 }

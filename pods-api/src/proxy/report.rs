@@ -64,6 +64,7 @@ impl AgentProxy {
         lines.extend(unchecked_aliases.iter().map(AliasFailure::to_string));
 
         let mut problems = self.own_problems();
+        problems.extend(ObjectKind::ALL.into_iter().filter_map(|kind| self.object_problem(kind, pods)));
         problems.extend(accounts.iter().filter_map(|account| self.review_problem(account)));
         problems.extend(not_injected.into_iter().take(MAX_UNMOVED).map(|pod| pod.description));
         problems.extend(broken_aliases.iter().map(AliasFailure::to_string));
@@ -80,10 +81,16 @@ impl AgentProxy {
             self.api_server.health().problem(),
             is_stale.then(|| "the cache is stale; see the check source/apiserver".to_owned()),
             self.directory.problem(),
-            objects::problem(self.objects.get(ObjectKind::Node)),
-            objects::problem(self.objects.get(ObjectKind::Namespace)),
         ];
         problems.into_iter().flatten().collect()
+    }
+
+    /// Says why the cached objects are not current, if an agent that has asked for them is still on the node.
+    /// gRPC clients can start the cache, too, and have the check `metadata`.
+    fn object_problem(&self, kind: ObjectKind, pods: &Snapshot) -> Option<String> {
+        let problem = objects::problem(self.objects.get(kind))?;
+        let mut agents = pods.iter().filter_map(|pod| self.accounts.pod(pod.uid()));
+        agents.any(|agent| agent.reads_objects[kind as usize].load(Ordering::Relaxed)).then_some(problem)
     }
 
     /// Describes why the access reviews of an account fail, unless the API server is unreachable.

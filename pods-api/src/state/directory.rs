@@ -19,7 +19,7 @@ const MAX_BYTES: u64 = 512 << 20;
 
 /// Why a file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LoadError {
+pub(crate) enum LoadError {
     #[error(transparent)]
     Unreadable(#[from] io::Error),
     /// Says what is wrong with its content.
@@ -28,7 +28,7 @@ pub(super) enum LoadError {
 }
 
 impl LoadError {
-    pub(super) fn unusable(reason: impl Display) -> Self {
+    pub(crate) fn unusable(reason: impl Display) -> Self {
         Self::Unusable(reason.to_string())
     }
 }
@@ -165,8 +165,17 @@ pub(crate) fn load_file<T, E: Display>(
     or_warn(try_load_file(directory, name, parse))
 }
 
+/// Like [`load_file`], but `load` reads the file itself.
+pub(crate) fn open_file<T>(
+    directory: &Path,
+    name: &str,
+    load: impl FnOnce(File) -> Result<T, LoadError>,
+) -> Option<T> {
+    or_warn(try_open_file(directory, name, load))
+}
+
 /// Logs that a file cannot be loaded, and returns `None` then.
-pub(super) fn or_warn<T>(loaded: Result<Option<T>, String>) -> Option<T> {
+fn or_warn<T>(loaded: Result<Option<T>, String>) -> Option<T> {
     match loaded {
         Ok(content) => content,
         Err(error) => {

@@ -3,7 +3,11 @@
 //! It contains a line that names the format, the time, the node's name, the pods, and a CRC-32 of everything
 //! before it. The length of the name and of each pod precedes them. Every release reads this format, so a
 //! rollback has pods, too.
+//!
+//! An entry of its [journal](super::journal) has two blocks for each changed pod: its UID and its encoding. A
+//! pod that has left has an empty encoding.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
@@ -15,13 +19,14 @@ use crc32fast::Hasher;
 use super::boot::BootRecord;
 use super::directory::{LoadError, replace_file, try_open_file};
 use super::file_range::FileRange;
-use super::journal::SavedJournal;
+use super::journal::{JournalWriter, SavedFileId, SavedJournal};
+use super::unsaved::ChangedPods;
 use crate::pod::status::revise_saved;
 use crate::pod::{Namespace, NodeName, Now, PodName, PodPool, PodUid, SourcePod};
 use crate::wire::PodView;
 
 const FORMAT: &[u8] = b"pods-api saved pods 1\n";
-const FILE: &str = "pods";
+pub(super) const FILE: &str = "pods";
 
 /// Pods that an earlier process saved.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,18 +39,9 @@ pub(crate) struct SavedPods {
     pub runtime_socket: Option<PathBuf>,
 }
 
-/// Tells one file of saved pods from the others.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct PodsFileId {
-    /// Without the checksum.
-    pub(super) length: u64,
-    /// It covers the time, so it differs even if the pods are the same.
-    pub(super) checksum: u32,
-}
-
 /// A file of saved pods with the right checksum.
 struct CheckedFile {
-    id: PodsFileId,
+    id: SavedFileId,
     saved_at: SystemTime,
     node: Vec<u8>,
     /// They have not been decoded yet.
@@ -63,22 +59,11 @@ impl CheckedFile {
         let mut hasher = Hasher::new();
         hasher.update(FORMAT);
         let checksum = rest.take_checksum_of(&content, hasher)?;
-        let id = PodsFileId { length: FORMAT.len() as u64 + content.len(), checksum };
+        let id = SavedFileId { length: FORMAT.len() as u64 + content.len(), checksum };
 
         let saved_at = content.take_time()?;
         let node = content.take_block()?.read()?;
         Ok(Self { id, saved_at, node, pods: content })
-    }
-}
-
-impl PodsFileId {
-    /// Reads only the end of the file.
-    pub(super) fn read(directory: &Path) -> io::Result<Self> {
-        let file = File::open(directory.join(FILE))?;
-        let mut checksum = [0; size_of::<u32>()];
-        let length = file.metadata()?.len().saturating_sub(checksum.len() as u64);
-        file.read_exact_at(&mut checksum, length)?;
-        Ok(Self { length, checksum: u32::from_be_bytes(checksum) })
     }
 }
 
@@ -87,14 +72,12 @@ pub(crate) fn save<'a>(
     directory: &Path,
     node: &'a NodeName,
     pods: impl Iterator<Item = &'a [u8]>,
-) -> io::Result<PodsFileId> {
-    let mut id = PodsFileId::default();
+) -> io::Result<SavedFileId> {
+    let mut id = SavedFileId::default();
     replace_file(directory, FILE, |output| {
-        let mut checksum = Hasher::new();
-        // Writes bytes that the checksum and the length in the ID cover.
+        // Writes bytes that the ID covers. They include the time, so it differs even if the pods are the same.
         let mut write = |bytes: &[u8]| {
-            checksum.update(bytes);
-            id.length += bytes.len() as u64;
+            id.add(bytes);
             output.write_all(bytes)
         };
 
@@ -105,10 +88,39 @@ pub(crate) fn save<'a>(
             write(block)?;
         }
 
-        id.checksum = checksum.finalize();
         output.write_all(&id.checksum.to_be_bytes())
     })?;
     Ok(id)
+}
+
+/// Appends the changed pods to the journal.
+///
+/// # Errors
+/// The journal would be larger than the file that it continues, someone else has changed one of the two, or
+/// the write fails. Save all pods then.
+pub(super) fn append(directory: &Path, journal: &mut JournalWriter, changed: &ChangedPods) -> io::Result<()> {
+    if read_id(directory)? != journal.base {
+        return Err(io::Error::other("another process has replaced the saved pods"));
+    }
+    journal.append(directory, &blocks_of(changed), journal.base.length)?;
+    Ok(())
+}
+
+/// The blocks of an entry of the journal.
+pub(super) fn blocks_of(changed: &ChangedPods) -> Vec<&[u8]> {
+    let blocks = changed.iter().flat_map(|(uid, record)| {
+        [uid.as_str().as_bytes(), record.as_ref().map_or(&[], |record| record.pod_bytes())]
+    });
+    blocks.collect()
+}
+
+/// Reads only the end of the file.
+fn read_id(directory: &Path) -> io::Result<SavedFileId> {
+    let file = File::open(directory.join(FILE))?;
+    let mut checksum = [0; size_of::<u32>()];
+    let length = file.metadata()?.len().saturating_sub(checksum.len() as u64);
+    file.read_exact_at(&mut checksum, length)?;
+    Ok(SavedFileId { length, checksum: u32::from_be_bytes(checksum) })
 }
 
 impl SavedPods {
@@ -131,11 +143,11 @@ impl SavedPods {
     /// so that the next save does not overwrite it and it can be examined.
     pub(crate) fn load(directory: &Path, node: &NodeName, pool: &PodPool) -> Result<Option<Self>, String> {
         // The journal comes first. If a running server replaces the file meanwhile, that has all changes.
-        let journal = SavedJournal::open(directory);
+        let journal = SavedJournal::open(directory, FILE);
         let file = try_open_file(directory, FILE, |file| Self::read(file, node, pool))?;
         let Some((mut saved, id)) = file else { return Ok(None) };
         if let Some(journal) = journal {
-            journal.apply(id, &mut saved, pool);
+            saved.replay(journal, id, pool);
         }
 
         let boot = BootRecord::load(directory, id);
@@ -148,8 +160,27 @@ impl SavedPods {
         Ok(Some(Self { pods, runtime_socket: boot.runtime_socket, ..saved }))
     }
 
+    /// Applies the valid entries of the journal to the pods of the file `base`.
+    fn replay(&mut self, journal: SavedJournal, base: SavedFileId, pool: &PodPool) {
+        // `None` stands for a pod that has left.
+        let mut pods: BTreeMap<_, _> = self.pods.drain(..).map(|pod| (pod.uid.clone(), Some(pod))).collect();
+        journal.replay(base, |mut entry| {
+            let mut changed = Vec::new();
+            while !entry.is_empty() {
+                let uid = PodUid::from(&*entry.take_text()?);
+                let encoding = entry.take_block()?;
+                let pod = if encoding.is_empty() { None } else { Some(read_pod(&encoding, pool)?) };
+                changed.push((uid, pod));
+            }
+            self.saved_at = entry.saved_at;
+            pods.extend(changed);
+            Ok(())
+        });
+        self.pods.extend(pods.into_values().flatten());
+    }
+
     /// Reads the file without its journal.
-    fn read(file: File, node: &NodeName, pool: &PodPool) -> Result<(Self, PodsFileId), LoadError> {
+    fn read(file: File, node: &NodeName, pool: &PodPool) -> Result<(Self, SavedFileId), LoadError> {
         let mut file = CheckedFile::new(file)?;
         if file.node != node.as_str().as_bytes() {
             let saved_node = String::from_utf8_lossy(&file.node);
@@ -168,7 +199,7 @@ pub(super) fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-pub(super) fn read_pod(block: &FileRange, pool: &PodPool) -> Result<SourcePod, LoadError> {
+fn read_pod(block: &FileRange, pool: &PodPool) -> Result<SourcePod, LoadError> {
     let pod = block.read()?;
     let view = PodView::parse(&pod)
         .map_err(|error| LoadError::Unusable(format!("it has a pod that cannot be read: {error}")))?;

@@ -1,37 +1,42 @@
-//! The journal: the pods that have changed since the file of saved pods was written.
+//! A journal: what has changed since a file of the state directory was written.
 //!
-//! After a line that names the format, each save appends one entry: the length of its body, the body, and a
-//! CRC-32. The body has the time, and for each pod its UID and its encoding, each after its length. A pod
-//! that has left has an empty encoding.
+//! The journal of the file `NAME` is `NAME.journal`. After a line that names the format, each save appends one
+//! entry: the length of its body, the body, and a CRC-32. The body has the time, and then blocks of bytes,
+//! each after its length. The owner of the file decides what the blocks mean.
 //!
-//! The checksum also covers the [`PodsFileId`], so an entry is valid only for the file that it continues. A
+//! The checksum also covers the [`SavedFileId`], so an entry is valid only for the file that it continues. A
 //! version without a journal can therefore replace that file, and leave the journal. Reading ends at the
 //! first entry that is not valid, so a save counts completely or not at all.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Instant, SystemTime};
 
 use crc32fast::Hasher;
 
-use super::directory::{LoadError, append_to_file, or_warn, remove_file, replace_file, try_open_file};
-use super::file::{PodsFileId, SavedPods, read_pod, unix_seconds};
+use super::directory::{LoadError, append_to_file, open_file, remove_file, replace_file};
+use super::file::unix_seconds;
 use super::file_range::FileRange;
-use super::unsaved::ChangedPods;
-use crate::pod::{PodPool, PodUid, SourcePod};
 
 const FORMAT: &[u8] = b"pods-api journal 1\n";
-const FILE: &str = "pods.journal";
 
 /// The size of a length, and of a time.
 const NUMBER_BYTES: u64 = size_of::<u64>() as u64;
 const CHECKSUM_BYTES: u64 = size_of::<u32>() as u64;
 
-/// Appends to the journal of one file of saved pods.
+/// Tells one content of a file from the others.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct SavedFileId {
+    /// The number of bytes that the checksum covers.
+    pub(crate) length: u64,
+    pub(super) checksum: u32,
+}
+
+/// Appends to the journal of one file.
 #[derive(Debug)]
-pub(super) struct JournalWriter {
-    base: PodsFileId,
+pub(crate) struct JournalWriter {
+    name: String,
+    pub(super) base: SavedFileId,
     length: u64,
     /// When the first entry was written. Until then, the journal has no file.
     pub(super) begun_at: Option<Instant>,
@@ -39,120 +44,137 @@ pub(super) struct JournalWriter {
 
 /// The entries that an earlier process has written, not checked yet.
 #[derive(Debug)]
-pub(super) struct SavedJournal(FileRange);
+pub(crate) struct SavedJournal(FileRange);
 
-struct JournalEntry {
-    saved_at: SystemTime,
-    pods: Vec<(PodUid, Option<SourcePod>)>,
+/// An entry with the right checksum.
+pub(crate) struct JournalEntry {
+    pub(super) saved_at: SystemTime,
+    /// The blocks that have not been taken yet.
+    blocks: FileRange,
+}
+
+impl SavedFileId {
+    /// Covers the next bytes of the file, too.
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
+        let mut hasher = Hasher::new_with_initial(self.checksum);
+        hasher.update(bytes);
+        self.checksum = hasher.finalize();
+        self.length += bytes.len() as u64;
+    }
 }
 
 impl JournalWriter {
-    /// Begins the journal of a new file of saved pods, and removes that of the old one.
-    pub(super) fn new(directory: &Path, base: PodsFileId) -> io::Result<Self> {
-        remove_file(directory, FILE)?;
-        Ok(Self { base, length: FORMAT.len() as u64, begun_at: None })
+    /// Begins the journal of the new content of `file`, and removes that of the old one.
+    pub(crate) fn new(directory: &Path, file: &str, base: SavedFileId) -> io::Result<Self> {
+        let name = journal_of(file);
+        remove_file(directory, &name)?;
+        Ok(Self { name, base, length: FORMAT.len() as u64, begun_at: None })
     }
 
-    /// Appends one entry.
+    /// Appends one entry, and returns its size.
     ///
     /// # Errors
-    /// The journal would be larger than the file that it continues, someone else has changed one of the two,
-    /// or the write fails. Save all pods then.
-    pub(super) fn append(mut self, directory: &Path, changed: &ChangedPods) -> io::Result<Self> {
-        let length = self.length + NUMBER_BYTES + body_length(changed) + CHECKSUM_BYTES;
-        if length > self.base.length {
+    /// The journal would be larger than `max_bytes`, someone else has changed it, or the write fails. Replace
+    /// the file then, and begin a new journal.
+    pub(crate) fn append(&mut self, directory: &Path, blocks: &[&[u8]], max_bytes: u64) -> io::Result<u64> {
+        let entry_bytes = NUMBER_BYTES + body_length(blocks) + CHECKSUM_BYTES;
+        if self.length + entry_bytes > max_bytes {
             return Err(io::ErrorKind::FileTooLarge.into());
-        }
-        if PodsFileId::read(directory)? != self.base {
-            return Err(io::Error::other("another process has replaced the saved pods"));
         }
 
         let has_file = self.begun_at.is_some();
         if has_file {
-            append_to_file(directory, FILE, self.length, |file| write_entry(file, self.base, changed))?;
+            append_to_file(directory, &self.name, self.length, |file| write_entry(file, self.base, blocks))?;
         } else {
-            replace_file(directory, FILE, |file| {
+            replace_file(directory, &self.name, |file| {
                 file.write_all(FORMAT)?;
-                write_entry(file, self.base, changed)
+                write_entry(file, self.base, blocks)
             })?;
             self.begun_at = Some(Instant::now());
         }
-        Ok(Self { length, ..self })
+        self.length += entry_bytes;
+        Ok(entry_bytes)
     }
 }
 
 impl SavedJournal {
-    /// Returns `None` if there is no journal, or the file is something else. Later entries do not count.
-    pub(super) fn open(directory: &Path) -> Option<Self> {
-        or_warn(try_open_file(directory, FILE, |file| match FileRange::after(FORMAT, file)? {
-            Some(entries) => Ok(Self(entries)),
-            None => Err(LoadError::unusable("not a journal of saved pods, or one of another version")),
-        }))
+    pub(crate) fn exists(directory: &Path, file: &str) -> bool {
+        directory.join(journal_of(file)).exists()
     }
 
-    /// Applies the valid entries to the pods of the file `base`.
-    pub(super) fn apply(mut self, base: PodsFileId, saved: &mut SavedPods, pool: &PodPool) {
-        // `None` stands for a pod that has left.
-        let mut pods: BTreeMap<_, _> = saved.pods.drain(..).map(|pod| (pod.uid.clone(), Some(pod))).collect();
+    /// Returns `None` if `file` has no journal, or that is something else. Later entries do not count.
+    pub(crate) fn open(directory: &Path, file: &str) -> Option<Self> {
+        open_file(directory, &journal_of(file), |file| match FileRange::after(FORMAT, file)? {
+            Some(entries) => Ok(Self(entries)),
+            None => Err(LoadError::unusable("not a journal, or one of another version")),
+        })
+    }
+
+    /// Passes on the valid entries for the file `base`, the oldest first, until `apply` fails.
+    pub(crate) fn replay(
+        mut self,
+        base: SavedFileId,
+        mut apply: impl FnMut(JournalEntry) -> Result<(), LoadError>,
+    ) {
         while !self.0.is_empty() {
             let bytes = self.0.len();
-            match self.take_entry(base, pool) {
-                Ok(entry) => {
-                    saved.saved_at = entry.saved_at;
-                    pods.extend(entry.pods);
-                }
+            match self.take_entry(base).and_then(&mut apply) {
+                Ok(()) => {}
                 Err(LoadError::Unreadable(error)) => {
                     tracing::warn!(bytes, %error, "cannot read the rest of the journal; continuing without it");
-                    break;
+                    return;
                 }
                 Err(LoadError::Unusable(_)) => {
                     tracing::info!(
                         bytes,
-                        "ignoring the rest of the journal: it is incomplete, or older than the saved pods"
+                        "ignoring the rest of the journal: it is incomplete, or older than the saved file"
                     );
-                    break;
+                    return;
                 }
             }
         }
-        saved.pods.extend(pods.into_values().flatten());
     }
 
-    fn take_entry(&mut self, base: PodsFileId, pool: &PodPool) -> Result<JournalEntry, LoadError> {
+    fn take_entry(&mut self, base: SavedFileId) -> Result<JournalEntry, LoadError> {
         let mut body = self.0.take_block()?;
         self.0.take_checksum_of(&body, entry_hasher(base))?;
-
-        let mut entry = JournalEntry { saved_at: body.take_time()?, pods: Vec::new() };
-        while !body.is_empty() {
-            let uid_bytes = body.take_block()?.read()?;
-            let uid = str::from_utf8(&uid_bytes).map_err(LoadError::unusable)?;
-            let encoding = body.take_block()?;
-            let pod = if encoding.is_empty() { None } else { Some(read_pod(&encoding, pool)?) };
-            entry.pods.push((uid.into(), pod));
-        }
-        Ok(entry)
+        let saved_at = body.take_time()?;
+        Ok(JournalEntry { saved_at, blocks: body })
     }
 }
 
-/// The UID and the encoding of each pod.
-fn blocks(changed: &ChangedPods) -> impl Iterator<Item = &[u8]> {
-    changed.iter().flat_map(|(uid, record)| {
-        [uid.as_str().as_bytes(), record.as_ref().map_or(&[], |record| record.pod_bytes())]
-    })
+impl JournalEntry {
+    /// Whether all blocks have been taken.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.blocks.is_empty()
+    }
+
+    pub(crate) fn take_text(&mut self) -> Result<String, LoadError> {
+        String::from_utf8(self.take_block()?.read()?).map_err(LoadError::unusable)
+    }
+
+    pub(super) fn take_block(&mut self) -> Result<FileRange, LoadError> {
+        self.blocks.take_block()
+    }
 }
 
-fn body_length(changed: &ChangedPods) -> u64 {
-    NUMBER_BYTES + blocks(changed).map(|block| NUMBER_BYTES + block.len() as u64).sum::<u64>()
+fn journal_of(file: &str) -> String {
+    format!("{file}.journal")
 }
 
-fn write_entry(output: &mut impl Write, base: PodsFileId, changed: &ChangedPods) -> io::Result<()> {
-    output.write_all(&body_length(changed).to_be_bytes())?;
+fn body_length(blocks: &[&[u8]]) -> u64 {
+    NUMBER_BYTES + blocks.iter().map(|block| NUMBER_BYTES + block.len() as u64).sum::<u64>()
+}
+
+fn write_entry(output: &mut impl Write, base: SavedFileId, blocks: &[&[u8]]) -> io::Result<()> {
+    output.write_all(&body_length(blocks).to_be_bytes())?;
     let mut hasher = entry_hasher(base);
     let mut write = |bytes: &[u8]| {
         hasher.update(bytes);
         output.write_all(bytes)
     };
     write(&unix_seconds().to_be_bytes())?;
-    for block in blocks(changed) {
+    for block in blocks {
         write(&(block.len() as u64).to_be_bytes())?;
         write(block)?;
     }
@@ -160,7 +182,7 @@ fn write_entry(output: &mut impl Write, base: PodsFileId, changed: &ChangedPods)
 }
 
 /// Begins the checksum of an entry. Its body comes next.
-fn entry_hasher(base: PodsFileId) -> Hasher {
+fn entry_hasher(base: SavedFileId) -> Hasher {
     let mut hasher = Hasher::new_with_initial(base.checksum);
     hasher.update(&base.length.to_be_bytes());
     hasher
@@ -170,13 +192,15 @@ fn entry_hasher(base: PodsFileId) -> Hasher {
 mod tests {
     use super::*;
     use crate::pod::testing::{PodSketch, record_of};
+    use crate::state::file::blocks_of;
+    use crate::state::unsaved::ChangedPods;
 
     #[test]
     fn entry_has_the_format_of_the_releases() {
         let pod = PodSketch::new("a").source_pod();
         let changed = ChangedPods::from([("a".into(), Some(record_of(&pod, 1))), ("gone".into(), None)]);
         let mut entry = Vec::new();
-        write_entry(&mut entry, PodsFileId { length: 5, checksum: 7 }, &changed).unwrap();
+        write_entry(&mut entry, SavedFileId { length: 5, checksum: 7 }, &blocks_of(&changed)).unwrap();
 
         let block = |bytes: &[u8]| [&(bytes.len() as u64).to_be_bytes()[..], bytes].concat();
         let time = entry[8..16].to_vec();

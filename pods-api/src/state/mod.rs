@@ -16,7 +16,7 @@ mod boot;
 mod directory;
 mod file;
 mod file_range;
-mod journal;
+pub(crate) mod journal;
 mod node_name;
 mod owner;
 mod restore;
@@ -28,7 +28,7 @@ mod write_gate;
 
 pub(crate) use background_file::{BackgroundFile, retry_failed_writes};
 pub(crate) use boot::boot_id;
-pub(crate) use directory::{load_file, remove_unfinished_files, replace_file};
+pub(crate) use directory::{LoadError, load_file, open_file, remove_unfinished_files, replace_file};
 pub(crate) use file::SavedPods;
 #[cfg(test)]
 pub(crate) use file::save;

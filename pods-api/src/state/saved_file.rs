@@ -52,53 +52,80 @@ impl SavedFile {
         value: impl Fn() -> T,
         stopped: impl Future<Output = ()>,
     ) {
+        let next_write = || {
+            let value = value();
+            move |directory: &Path, name: &str| {
+                replace_file(directory, name, |file| Ok(serde_json::to_writer(file, &value)?))?;
+                Ok(pause_after(directory.join(name).metadata().map_or(0, |file| file.len())))
+            }
+        };
+        self.keep_written(next_write, stopped).await;
+    }
+
+    /// Like [`SavedFile::keep_saved`], for an owner that writes the file itself. The result of `next_write`
+    /// runs on the thread `disk`. It gets the directory and the name, and returns the pause until the next
+    /// save.
+    pub(crate) async fn keep_written<W>(&self, next_write: impl Fn() -> W, stopped: impl Future<Output = ()>)
+    where
+        W: FnOnce(&Path, &str) -> io::Result<Duration> + Send + 'static,
+    {
         let mut stopped = std::pin::pin!(stopped);
         let mut has_failed = false;
         loop {
-            let written = tokio::select! {
+            let pause = tokio::select! {
                 biased;
                 () = &mut stopped => break,
-                () = self.changed.notified() => self.save(value(), has_failed).await,
+                () = self.changed.notified() => self.save(next_write(), has_failed).await,
             };
-            has_failed = written.is_none();
+            has_failed = pause.is_none();
 
-            let pause = match written {
-                Some(bytes) => PAUSE.max(Duration::from_secs(bytes / BYTES_PER_SECOND)),
-                None => RETRY_DELAY,
-            };
             tokio::select! {
                 () = &mut stopped => break,
-                () = sleep(pause) => {}
+                () = sleep(pause.unwrap_or(RETRY_DELAY)) => {}
             }
         }
 
         let has_unsaved_change = self.changed.notified().now_or_never().is_some();
         if has_unsaved_change {
-            self.save(value(), has_failed).await;
+            self.save(next_write(), has_failed).await;
         }
     }
 
-    /// Returns the size of the file, or `None` after a failure. Logs only the first of several failures.
-    async fn save(&self, value: impl Serialize + Send + 'static, has_failed_before: bool) -> Option<u64> {
+    /// Calls `call` with the directory and the name, on a thread for blocking calls.
+    pub(crate) async fn access<T: Send + 'static>(
+        &self,
+        threads: Blocking,
+        call: impl FnOnce(&Path, &str) -> T + Send + 'static,
+    ) -> T {
         let directory = self.directory.clone();
         let name = self.name;
-        let write = move || {
-            replace_file(&directory, name, |file| Ok(serde_json::to_writer(file, &value)?))?;
-            io::Result::Ok(directory.join(name).metadata().map_or(0, |file| file.len()))
-        };
-        let error = match Blocking::Disk.run(write).await {
-            Ok(bytes) => return Some(bytes),
+        threads.run(move || call(&directory, name)).await
+    }
+
+    /// Returns the pause after the save, or `None` after a failure. Logs only the first of several failures.
+    async fn save(
+        &self,
+        write: impl FnOnce(&Path, &str) -> io::Result<Duration> + Send + 'static,
+        has_failed_before: bool,
+    ) -> Option<Duration> {
+        let error = match self.access(Blocking::Disk, write).await {
+            Ok(pause) => return Some(pause),
             Err(error) => error,
         };
 
         if !has_failed_before {
-            let file = self.directory.join(name);
+            let file = self.directory.join(self.name);
             tracing::warn!(file = %file.display(), %error, "cannot save what agents need in an outage; retrying");
         }
-        // This makes `keep_saved` try again.
+        // This makes `keep_written` try again.
         self.mark_changed();
         None
     }
+}
+
+/// The pause after a save that has written this much.
+pub(crate) fn pause_after(bytes: u64) -> Duration {
+    PAUSE.max(Duration::from_secs(bytes / BYTES_PER_SECOND))
 }
 
 /// Saves a list of shared values as a list of the values, for `#[serde(with)]`.

@@ -254,17 +254,19 @@ impl Saver {
     fn write(&mut self, must_fold: bool) -> io::Result<JournalWriter> {
         // Both are taken for a fold, too: it replaces the journal, and its snapshot has the changes.
         match (self.journal.take(), self.unsaved.take()) {
-            (Some(journal), Some(changed)) if !must_fold => match journal.append(&self.directory, &changed) {
-                Ok(journal) => return Ok(journal),
-                Err(reason) => tracing::debug!(%reason, "folding the journal"),
-            },
+            (Some(mut journal), Some(changed)) if !must_fold => {
+                match file::append(&self.directory, &mut journal, &changed) {
+                    Ok(()) => return Ok(journal),
+                    Err(reason) => tracing::debug!(%reason, "folding the journal"),
+                }
+            }
             _ => {}
         }
 
         let snapshot = self.snapshots.load_full();
         let id = file::save(&self.directory, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()))?;
         self.boot.save(&self.directory, id)?;
-        JournalWriter::new(&self.directory, id)
+        JournalWriter::new(&self.directory, file::FILE, id)
     }
 
     /// Saves the pods. Returns how long to wait before the next save.

@@ -1,4 +1,4 @@
-//! How much memory the pods need (docs/production.md), and how much the server has. No I/O.
+//! How much memory the pods and the namespaces need (docs/production.md), and how much the server has. No I/O.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ const PROGRAM_BYTES: u64 = 40 * MIB;
 /// The maps of the eBPF programs. They are not resident in the process, but its cgroup pays for them.
 const EBPF_MAP_BYTES: u64 = 16 * MIB;
 
-/// What a start, a relist or a handover adds to the peak, in percent of the encoded pods.
+/// What a start, a relist or a handover adds to the peak, in percent of the encoded pods and of the
+/// namespaces.
 const PEAK_PERCENT: u64 = 250;
 
 /// What a pod needs beside its encoding if the runtime has its sandbox or its containers.
@@ -35,8 +36,10 @@ const LIST_PERCENT: u64 = 50;
 /// A gRPC client gets all pods in one message, and protobuf allows none that is larger.
 pub(crate) const MAX_LIST_BYTES: usize = i32::MAX as usize;
 
-/// The limit of a list that does not follow the memory. 10,000 namespaces have about 10 MB.
+/// The limit of a list that does not follow the memory, such as that of the own Node.
 const FIXED_LIST_BYTES: usize = 256 << 20;
+
+const FINISHED_PODS: &str = "finished pods";
 
 /// The memory that the server may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +54,8 @@ pub(crate) struct MemoryLimit {
 pub(crate) struct MemoryUse {
     /// The size of the encoded pods.
     pub(crate) pod_bytes: u64,
+    /// The memory that the cached namespaces take.
+    pub(crate) namespace_bytes: u64,
     /// The number of pods that have a sandbox or a container.
     pub(crate) runtime_pods: u64,
     pub(crate) has_ebpf: bool,
@@ -62,7 +67,7 @@ pub(crate) struct MemoryUse {
 #[derive(Clone, Default)]
 pub(crate) struct ListLimit {
     /// Called for each list, so that a raised limit needs no restart.
-    read_memory: Option<Arc<dyn Fn() -> MemoryLimit + Send + Sync>>,
+    read_limit: Option<Arc<dyn Fn() -> ListTooLarge + Send + Sync>>,
 }
 
 /// Counts the bytes of one list.
@@ -74,23 +79,43 @@ pub(crate) struct ListBudget {
 
 /// A list has exceeded its limit. The text continues a sentence about that list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is larger than {} MiB{}", *.max_bytes as u64 / MIB, advice(*.memory))]
+#[error("is larger than {} MiB{}", *.max_bytes as u64 / MIB, advice(*.memory, .surplus))]
 pub(crate) struct ListTooLarge {
     max_bytes: usize,
     /// `None` if more memory would not raise the limit.
     memory: Option<MemoryLimit>,
+    /// What an operator can delete instead.
+    surplus: &'static str,
 }
 
 impl ListLimit {
     pub(crate) fn following(read_memory: impl Fn() -> MemoryLimit + Send + Sync + 'static) -> Self {
-        Self { read_memory: Some(Arc::new(read_memory)) }
+        Self { read_limit: Some(Arc::new(move || ListTooLarge::within(read_memory()))) }
+    }
+
+    /// The limit of a list of pods. It gets its part of the memory that the namespaces leave.
+    pub(crate) fn of_pods(self, namespace_bytes: impl Fn() -> usize + Send + Sync + 'static) -> Self {
+        self.less(FINISHED_PODS, move || namespace_bytes() / 100 * LIST_PERCENT as usize)
+    }
+
+    /// The limit of a list of namespaces. Pods come first, so it gets only what they leave of a list's part.
+    pub(crate) fn of_namespaces(self, pod_bytes: impl Fn() -> usize + Send + Sync + 'static) -> Self {
+        self.less("unused namespaces and finished pods", pod_bytes)
+    }
+
+    fn less(self, surplus: &'static str, taken_bytes: impl Fn() -> usize + Send + Sync + 'static) -> Self {
+        let read_limit = move || {
+            let limit = self.budget().limit;
+            ListTooLarge { max_bytes: limit.max_bytes.saturating_sub(taken_bytes()), surplus, ..limit }
+        };
+        Self { read_limit: Some(Arc::new(read_limit)) }
     }
 
     /// Returns the budget of a list that begins now.
     pub(crate) fn budget(&self) -> ListBudget {
-        let limit = match &self.read_memory {
-            Some(read_memory) => ListTooLarge::within(read_memory()),
-            None => ListTooLarge { max_bytes: FIXED_LIST_BYTES, memory: None },
+        let limit = match &self.read_limit {
+            Some(read_limit) => read_limit(),
+            None => ListTooLarge::fixed(FIXED_LIST_BYTES),
         };
         ListBudget { spent_bytes: 0, limit }
     }
@@ -123,9 +148,15 @@ impl ListTooLarge {
     fn within(memory: MemoryLimit) -> Self {
         let free_bytes = memory.bytes.saturating_sub(RESERVED_BYTES);
         match usize::try_from(free_bytes.saturating_mul(LIST_PERCENT) / 100) {
-            Ok(max_bytes) if max_bytes <= MAX_LIST_BYTES => Self { max_bytes, memory: Some(memory) },
-            _ => Self { max_bytes: MAX_LIST_BYTES, memory: None },
+            Ok(max_bytes) if max_bytes <= MAX_LIST_BYTES => {
+                Self { memory: Some(memory), ..Self::fixed(max_bytes) }
+            }
+            _ => Self::fixed(MAX_LIST_BYTES),
         }
+    }
+
+    fn fixed(max_bytes: usize) -> Self {
+        Self { max_bytes, memory: None, surplus: FINISHED_PODS }
     }
 }
 
@@ -139,8 +170,8 @@ impl MemoryUse {
     /// The most memory that the server needs without its caches, which is in a restart. The measured heap
     /// counts if it needs more than the formula expects.
     pub(crate) fn needed_bytes(&self) -> u64 {
-        let pods = self.pod_bytes.saturating_mul(PEAK_PERCENT) / 100 + self.runtime_pods * RUNTIME_POD_BYTES;
-        let by_formula = PROGRAM_BYTES + pods;
+        let objects = (self.pod_bytes + self.namespace_bytes).saturating_mul(PEAK_PERCENT) / 100;
+        let by_formula = PROGRAM_BYTES + objects + self.runtime_pods * RUNTIME_POD_BYTES;
         let by_measurement = RESERVED_BYTES + self.heap_bytes.saturating_mul(RESTART_PERCENT_OF_HEAP) / 100;
         let map_bytes = if self.has_ebpf { EBPF_MAP_BYTES } else { 0 };
         by_formula.max(by_measurement) + map_bytes
@@ -153,9 +184,9 @@ impl MemoryUse {
     }
 }
 
-fn advice(memory: Option<MemoryLimit>) -> String {
+fn advice(memory: Option<MemoryLimit>, surplus: &str) -> String {
     let Some(memory) = memory else { return ", the most that pods-api accepts".to_owned() };
-    format!(", which is all that {memory} of memory allow; raise {}, or delete finished pods", memory.setting)
+    format!(", which is all that {memory} of memory allow; raise {}, or delete {surplus}", memory.setting)
 }
 
 #[cfg(test)]
@@ -173,6 +204,17 @@ mod tests {
         assert_eq!(
             budget.spend(1).unwrap_err().to_string(),
             "is larger than 380 MiB, which is all that 768 MiB of memory allow; raise the limit, or delete finished pods"
+        );
+    }
+
+    #[test]
+    fn pods_and_namespaces_lower_the_limit_of_each_other() {
+        let limit = ListLimit::following(|| MemoryLimit { bytes: 768 * MIB, setting: "the limit" });
+        assert_eq!(limit.clone().of_pods(|| 100 << 20).budget().remaining_bytes(), 330 << 20);
+        let of_namespaces = limit.of_namespaces(|| 100 << 20).budget();
+        assert_eq!(of_namespaces.remaining_bytes(), 280 << 20);
+        assert!(
+            of_namespaces.exceeded().to_string().contains("raise the limit, or delete unused namespaces")
         );
     }
 

@@ -5,6 +5,7 @@ mod deleted_pods;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::time::{Duration, Instant};
 
 use pods_api::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
@@ -81,7 +82,7 @@ fn rule(options: &str) -> String {
 }
 
 #[test]
-fn ten_clients_cost_one_list_and_one_watch_and_no_client_costs_none() {
+fn ten_clients_cost_one_request_for_each_kind_and_no_client_costs_none() {
     let cluster = Cluster::new();
     let server = cluster.start(&[]);
     assert!(!succeed(&mut server.client_command(&["doctor"])).contains("metadata"));
@@ -89,7 +90,7 @@ fn ten_clients_cost_one_list_and_one_watch_and_no_client_costs_none() {
 
     let mut of_node = MetadataFollower::new(&server.socket(), &[Node]);
     assert_eq!(of_node.until_state(State::Current).names(), ["node-1"]);
-    eventually("the watch", TIMEOUT, || (cluster.requests() == [0, 2]).then_some(()));
+    eventually("the watch", TIMEOUT, || (cluster.requests() == [0, 1]).then_some(()));
 
     let mut clients: Vec<_> = (0..10).map(|_| MetadataFollower::new(&server.socket(), &[])).collect();
     for client in &mut clients {
@@ -101,7 +102,7 @@ fn ten_clients_cost_one_list_and_one_watch_and_no_client_costs_none() {
     for client in &mut clients {
         until_team(client, "red");
     }
-    assert_eq!(cluster.requests(), [2, 2]);
+    assert_eq!(cluster.requests(), [1, 1]);
 
     let watchers = succeed(&mut server.client_command(&["get", "watches", "-o", "wide"]));
     assert_eq!(watchers.matches("podsapi.v1.Metadata").count(), 11, "{watchers}");
@@ -165,13 +166,91 @@ fn saved_objects_are_served_after_a_restart_in_an_outage() {
 }
 
 #[test]
+fn namespaces_are_whole_after_kills_at_random_moments() {
+    const TEAMS: u64 = 30;
+    let cluster = Cluster::new();
+    // The changes go round the namespaces, so each whole state has consecutive numbers.
+    let change = |number: u64| {
+        let metadata =
+            json!({"name": format!("team-{}", number % TEAMS), "labels": {"number": number.to_string()}});
+        cluster.api_server.cluster().put("namespaces", json!({"metadata": metadata}));
+    };
+    for number in 0..TEAMS {
+        change(number);
+        let metadata =
+            json!({"namespace": format!("team-{number}"), "name": "app", "uid": number.to_string()});
+        cluster
+            .api_server
+            .cluster()
+            .put("pods", json!({"metadata": metadata, "spec": {"nodeName": "node-1"}}));
+    }
+    let mut server = cluster.start(&[]);
+    MetadataFollower::new(&server.socket(), &[Namespace]).until_state(State::Current);
+    assert!(server.stop().success());
+
+    let seed = fastrand::u64(..);
+    let mut random = fastrand::Rng::with_seed(seed);
+    let mut next = TEAMS;
+    let mut oldest_saved = 0;
+    for round in 0..6 {
+        server.restart();
+        MetadataFollower::new(&server.socket(), &[Namespace]).until_state(State::Current);
+        // Saves are a second apart. Many changes replace the file, and few are appended to its journal.
+        let kill_at = Instant::now() + Duration::from_millis(random.u64(..2500));
+        while Instant::now() < kill_at {
+            change(next);
+            next += 1;
+            std::thread::sleep(Duration::from_millis(if round % 2 == 0 { 10 } else { 200 }));
+        }
+        server.kill();
+
+        cluster.api_server.set_unreachable(true);
+        server.restart();
+        let mut client = MetadataFollower::new(&server.socket(), &[Namespace]);
+        let seen = client.until_state(State::Outdated);
+        let numbers = seen.objects.values().filter_map(|it| it.labels.get("number")?.parse().ok());
+        let numbers: BTreeSet<u64> = numbers.collect();
+        let oldest = *numbers.first().unwrap();
+        assert_eq!(numbers, (oldest..oldest + TEAMS).collect(), "seed {seed}");
+        assert!(oldest >= oldest_saved && !server.log().contains("unusable"), "seed {seed}");
+        oldest_saved = oldest;
+        server.kill();
+        cluster.api_server.set_unreachable(false);
+    }
+}
+
+#[test]
+fn change_of_a_namespace_is_appended_and_survives_a_crash() {
+    let cluster = Cluster::new();
+    let file = cluster.files.path().join("state/namespaces");
+    let has = |name: &str, text: &[u8]| {
+        let content = fs::read(file.with_file_name(name)).unwrap_or_default();
+        content.windows(text.len()).any(|part| part == text)
+    };
+    let mut server = cluster.start(&[]);
+    MetadataFollower::new(&server.socket(), &[Namespace]).until_state(State::Current);
+    eventually("the file", TIMEOUT, || has("namespaces", b"bank").then_some(()));
+    assert!(server.metric("pods_api_namespace_bytes") > Some(1000.0));
+    cluster.label_shop("purple");
+    eventually("the journal", TIMEOUT, || has("namespaces.journal", b"purple").then_some(()));
+    server.kill();
+    assert!(!has("namespaces", b"purple"));
+
+    cluster.api_server.set_unreachable(true);
+    server.restart();
+    until_team(&mut MetadataFollower::new(&server.socket(), &[Namespace]), "purple");
+    assert!(server.stop().success());
+    assert!(has("namespaces", b"purple") && !file.with_extension("journal").exists());
+}
+
+#[test]
 fn list_of_namespaces_that_fails_does_not_end_the_other_watches() {
     let cluster = Cluster::new();
     let server = cluster.start(&[]);
     cluster.api_server.cluster().refuse("/namespaces?", 504, "Timeout");
     MetadataFollower::new(&server.socket(), &[]).until_state(State::Current);
     eventually("the watch of namespaces", TIMEOUT, || {
-        (cluster.api_server.count("/namespaces?watch") > 0).then_some(())
+        (cluster.api_server.count("/namespaces?watch") > 1).then_some(())
     });
     let cluster = cluster.api_server.cluster();
     let watches = cluster.requests.iter().filter(|request| request.target.contains("watch=1"));

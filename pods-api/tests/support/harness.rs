@@ -328,6 +328,12 @@ impl Server {
         kill_process(Pid::from_child(&self.child.0), Signal::TERM).unwrap();
     }
 
+    /// Ends the server with SIGKILL.
+    pub(crate) fn kill(&mut self) {
+        self.child.0.kill().unwrap();
+        self.wait();
+    }
+
     /// Stops the server with SIGTERM.
     pub(crate) fn stop(&mut self) -> ExitStatus {
         self.terminate();

@@ -1,12 +1,12 @@
 //! Takes the items out of a page of a list while it arrives. No I/O.
 //!
-//! The watch cache of the API server ignores `limit`, so one page can have all pods of a node. This keeps
-//! such a page from being in memory beside its pods. A page in JSON is not split: the API server sends pods
-//! in protobuf, and other objects in small pages.
+//! The watch cache of the API server ignores `limit`, so one page can have all pods of a node, or all
+//! namespaces. This keeps such a page from being in memory beside its objects.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 
 use crate::apiserver::{MalformedResponse, MediaType};
+use crate::wire::JsonItems;
 use crate::wire::varint::{Fields, last_field, put_length_field};
 
 /// The length of the magic number before the envelope.
@@ -21,6 +21,18 @@ const ITEMS_FIELD: u32 = 2;
 /// Buffers one page, except for the items that it has returned.
 #[derive(Debug)]
 pub(super) struct PageSplitter {
+    items: PageItems,
+    unreturned_bytes: usize,
+}
+
+#[derive(Debug)]
+enum PageItems {
+    Json(JsonItems),
+    Protobuf(ProtobufItems),
+}
+
+#[derive(Debug, Default)]
+struct ProtobufItems {
     /// The bytes that have arrived, but have not been read.
     buffer: BytesMut,
     position: Position,
@@ -28,14 +40,12 @@ pub(super) struct PageSplitter {
     before_list: Vec<u8>,
     /// The fields of the list that are not items.
     list: Vec<u8>,
-    unreturned_bytes: usize,
 }
 
 /// Where in the page the buffer begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Position {
-    /// The page is JSON, so the buffer keeps all of it.
-    Unsplit,
+    #[default]
     BeforeMagic,
     BeforeList,
     /// The buffer keeps whatever follows the list.
@@ -46,22 +56,19 @@ enum Position {
 
 impl PageSplitter {
     pub(super) fn new(media_type: MediaType) -> Self {
-        let position = match media_type {
-            MediaType::Protobuf => Position::BeforeMagic,
-            MediaType::Json => Position::Unsplit,
+        let items = match media_type {
+            MediaType::Protobuf => PageItems::Protobuf(ProtobufItems::default()),
+            MediaType::Json => PageItems::Json(JsonItems::new("items")),
         };
-        Self {
-            buffer: BytesMut::new(),
-            position,
-            before_list: Vec::new(),
-            list: Vec::new(),
-            unreturned_bytes: 0,
-        }
+        Self { items, unreturned_bytes: 0 }
     }
 
     /// Appends the next piece of the body.
     pub(super) fn push(&mut self, piece: &[u8]) {
-        self.buffer.extend_from_slice(piece);
+        match &mut self.items {
+            PageItems::Json(items) => items.push(piece),
+            PageItems::Protobuf(items) => items.buffer.extend_from_slice(piece),
+        }
         self.unreturned_bytes += piece.len();
     }
 
@@ -71,13 +78,31 @@ impl PageSplitter {
     }
 
     /// Returns the next item, or `None` if none is complete. The item is a slice of a larger buffer.
-    ///
+    pub(super) fn next_item(&mut self) -> Option<Bytes> {
+        let item = match &mut self.items {
+            PageItems::Json(items) => items.next_item()?,
+            PageItems::Protobuf(items) => items.next_item()?,
+        };
+        self.unreturned_bytes -= item.len();
+        Some(item)
+    }
+
+    /// Returns the page without the returned items, at the end of the body. The caller decodes it, and so
+    /// finds what is wrong with the envelope.
+    pub(super) fn finish(self) -> Result<Bytes, MalformedResponse> {
+        match self.items {
+            PageItems::Json(items) => Ok(items.finish()),
+            PageItems::Protobuf(items) => items.finish(),
+        }
+    }
+}
+
+impl ProtobufItems {
     /// A field that cannot be read may only be incomplete. If it is malformed, it stays in the buffer, and
     /// the page fails at its end.
-    pub(super) fn next_item(&mut self) -> Option<Bytes> {
+    fn next_item(&mut self) -> Option<Bytes> {
         loop {
             match self.position {
-                Position::Unsplit => return None,
                 Position::BeforeMagic => self.read_magic()?,
                 Position::BeforeList => self.read_envelope_field()?,
                 Position::InList { remaining_bytes } => return self.read_to_next_item(remaining_bytes),
@@ -85,12 +110,9 @@ impl PageSplitter {
         }
     }
 
-    /// Returns the page without the returned items, at the end of the body. The caller decodes it, and so
-    /// finds what is wrong with the envelope.
-    pub(super) fn finish(self) -> Result<Bytes, MalformedResponse> {
+    fn finish(self) -> Result<Bytes, MalformedResponse> {
         let mut page = self.before_list;
         match self.position {
-            Position::Unsplit => return Ok(self.buffer.freeze()),
             Position::BeforeMagic | Position::BeforeList => {}
             Position::InList { remaining_bytes: 0 } => {
                 if last_field(&self.buffer, LIST_FIELD).is_some() {
@@ -142,7 +164,6 @@ impl PageSplitter {
             if field.number == ITEMS_FIELD
                 && let Some(item) = field.bytes()
             {
-                self.unreturned_bytes -= item.len();
                 let item_at = field_bytes - item.len();
                 return Some(self.buffer.split_to(field_bytes).freeze().slice(item_at..));
             }
@@ -227,14 +248,19 @@ mod tests {
     #[test]
     fn large_page_is_never_in_memory_as_a_whole() {
         let item = [7; 10_000];
-        let mut splitter = PageSplitter::new(MediaType::Protobuf);
-        let mut items = 0;
-        for piece in page_of(&[&item[..]; 100]).chunks(4096) {
-            splitter.push(piece);
-            items += std::iter::from_fn(|| splitter.next_item()).count();
-            assert!(splitter.unreturned_bytes() < 2 * item.len(), "after {items} items");
+        let json = serde_json::json!({"items": vec![serde_json::json!({"a": "a".repeat(item.len())}); 100]});
+        for (media_type, page) in
+            [(MediaType::Protobuf, page_of(&[&item[..]; 100])), (MediaType::Json, json.to_string().into())]
+        {
+            let mut splitter = PageSplitter::new(media_type);
+            let mut items = 0;
+            for piece in page.chunks(4096) {
+                splitter.push(piece);
+                items += std::iter::from_fn(|| splitter.next_item()).count();
+                assert!(splitter.unreturned_bytes() < 2 * item.len(), "after {items} items");
+            }
+            assert_eq!(items, 100);
         }
-        assert_eq!(items, 100);
     }
 
     #[test]

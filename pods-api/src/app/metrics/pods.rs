@@ -1,12 +1,18 @@
-//! Metrics of the served pods and of the watches.
+//! Metrics of the served pods and namespaces, and of the watches.
 
 use std::fmt;
 
 use super::Scrape;
 use super::scrape::DURATION_SECONDS;
+use crate::objects::ClusterObjects;
 use crate::pod::outage::ProbeOutcome;
 use crate::pod::{ChangeKind, PUBLISH_SECONDS, PodStore};
 use crate::watch::Hub;
+
+/// The cached namespaces.
+pub(crate) fn namespaces(scrape: &mut Scrape<'_>, objects: &ClusterObjects) -> fmt::Result {
+    scrape.gauge("pods_api_namespace_bytes", "Memory of the cached namespaces", objects.namespace_bytes())
+}
 
 /// Watches, their events and their memory.
 pub(crate) fn watch(scrape: &mut Scrape<'_>, hub: &Hub) -> fmt::Result {

@@ -1,6 +1,7 @@
 //! Answers from the cache: the pods of this node, the Node, the namespaces and discovery.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -223,6 +224,7 @@ impl Exchange<'_> {
     async fn wait_for_objects(&self, request: &ObjectRequest) -> bool {
         let cache = self.proxy.objects.get(request.kind);
         cache.start(&self.agent.node);
+        self.agent.pod.reads_objects[request.kind as usize].store(true, Ordering::Relaxed);
         let state = cache.until_started().await;
         if request.lacks_history_in(cache) {
             return false;

@@ -132,9 +132,7 @@ impl ObjectRequest {
 pub(super) fn problem(cache: &ObjectCache) -> Option<String> {
     let resource = cache.kind.resource();
     match &cache.borrow().state {
-        ObjectsState::Behind(FollowProblem { reason, .. }) => {
-            Some(format!("the cached {resource} may be outdated: {reason}"))
-        }
+        ObjectsState::Behind(reason) => Some(format!("the cached {resource} may be outdated: {reason}")),
         ObjectsState::Stale(FollowProblem { reason, .. }) => {
             Some(format!("requests for {resource} are forwarded: {reason}"))
         }

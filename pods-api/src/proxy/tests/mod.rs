@@ -32,6 +32,7 @@ use crate::pod::{
 use crate::service::{OpenLists, RefusalLog, Service};
 use crate::testing::api_server::{SECOND, client, connect_with, connector, encoded, fake_api_server};
 use crate::util::connector::AnonymousConnector;
+use crate::util::memory::ListLimit;
 use crate::watch::Hub;
 
 const FIRST_REVISION: Revision = Revision(1_800_000_000_000_000);
@@ -207,11 +208,14 @@ fn start_background(proxy: &Arc<AgentProxy>, api: &Arc<KubernetesApi>) -> JoinSe
         JoinSet::from_iter([proxy.clone().start(api.clone(), Box::pin(std::future::pending()))]);
     let [follower, saver] = [proxy.clone(), proxy.clone()];
     background.spawn(async move {
-        follower.objects.follow(&follower.api_server, follower.facts.clone(), &ArcCell::default()).await;
+        follower
+            .objects
+            .follow(&follower.api_server, follower.facts.clone(), &ArcCell::default(), ListLimit::default())
+            .await;
     });
     background.spawn(async move {
         let _saving = saver.is_saving_over.subscribe();
-        saver.objects.keep_saved(is_set(&saver.is_saving_over)).await;
+        saver.objects.keep_saved(ListLimit::default(), is_set(&saver.is_saving_over)).await;
     });
     background
 }

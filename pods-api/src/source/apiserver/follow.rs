@@ -9,13 +9,16 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use kube_client::Client;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::api_pod::{ApiPod, pods_of_node};
 use super::node::{self, NodeFacts};
 use super::sent::SentApiPods;
 use super::{ApiServerConfig, ApiServerReport};
-use crate::apiserver::{ApiServerError, Connect, Event, Reflector, Requests, ResourceVersion, RestartReason};
+use crate::apiserver::{
+    ApiServerError, Availability, Connect, Event, Health, Reflector, Requests, ResourceVersion,
+    RestartReason, SLOW_RESPONSE,
+};
 use crate::pod::outage::NodeReadiness;
 use crate::pod::{ArcCell, PodFeed, SourceId, Update};
 use crate::state::SavedPods;
@@ -40,6 +43,8 @@ struct PodSource<S> {
     /// The cluster of the last connection. Resource versions belong to one cluster, so a change of it
     /// causes a list.
     cluster: ClusterIdentity,
+    /// The health checks after the denials since the last watch.
+    availability: Availability,
 }
 
 /// The values that identify a cluster. A field is `None` until it is known.
@@ -66,7 +71,7 @@ pub(crate) fn follow(
     connect: Connect<Client>,
     sink: impl FnMut(Update) + Send,
 ) -> (Arc<ArcCell<ApiServerReport>>, impl Future<Output = ()> + Send) {
-    let mut reflector = Reflector::new(connect, pods_of_node(&config));
+    let mut reflector = Reflector::new(connect.clone(), pods_of_node(&config));
     let started = Instant::now();
     let report = ApiServerReport::new(config.identity.clone(), started.into());
     let status = Arc::new(ArcCell::new(report.clone()));
@@ -80,6 +85,7 @@ pub(crate) fn follow(
         addresses: Vec::new(),
         has_node: false,
         cluster: ClusterIdentity::default(),
+        availability: Availability::default(),
     };
     source.send_feed(PodFeed::Connecting);
 
@@ -87,7 +93,8 @@ pub(crate) fn follow(
         loop {
             let Err(error) = source.attempt(&mut reflector).await;
             let next_attempt = reflector.retry(&error);
-            source.end(&error, next_attempt);
+            let problem = source.describe(&error, &connect).await;
+            source.end(&error, problem, next_attempt);
         }
     };
     (status, run)
@@ -308,6 +315,7 @@ impl<S: FnMut(Update)> PodSource<S> {
         self.cluster = cluster;
         if is_other_cluster {
             tracing::info!("the CA or the Node has changed, so this may be another cluster; listing again");
+            self.config.facts.send_modify(|facts| facts.identity_changes += 1);
         }
         is_other_cluster
     }
@@ -316,6 +324,7 @@ impl<S: FnMut(Update)> PodSource<S> {
     /// has only reopened its watch.
     fn report_connected(&mut self) -> Option<Update> {
         self.report.watches += 1;
+        self.availability = Availability::default();
         if self.report.is_connected {
             self.send_feed(if self.report.problem.is_none() { PodFeed::Current } else { PodFeed::Stalled });
             return None;
@@ -331,9 +340,23 @@ impl<S: FnMut(Update)> PodSource<S> {
         Some(Update::Connected(SourceId::ApiServer))
     }
 
+    /// Describes why an attempt has ended. Advises no permission while the API server says that it starts.
+    async fn describe(&mut self, error: &ApiServerError, connect: &Connect<Client>) -> String {
+        if !matches!(error, ApiServerError::Forbidden { .. }) {
+            return error.to_string();
+        }
+        let check = async { Requests::connect(connect).await.ok()?.check_health().await };
+        let check = timeout(SLOW_RESPONSE, check).await.unwrap_or_default();
+        self.availability.record(check, Instant::now());
+        if self.availability.health == Health::Starting {
+            error.describe_unconfirmed()
+        } else {
+            error.to_string()
+        }
+    }
+
     /// Reports why an attempt has ended. If no list has arrived yet, sends the saved pods.
-    fn end(&mut self, error: &ApiServerError, next_attempt: Instant) {
-        let problem = error.to_string();
+    fn end(&mut self, error: &ApiServerError, problem: String, next_attempt: Instant) {
         let reason = error.reason();
         // This comes before the saved pods, which make the store ready.
         self.report.is_forbidden = matches!(error, ApiServerError::Forbidden { .. });

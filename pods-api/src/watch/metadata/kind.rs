@@ -18,9 +18,6 @@ use crate::objects::{CachedObjects, ClusterObject, ObjectKind};
 use crate::pod::{PodUid, Revision};
 use crate::watch::event_queue::EventQueue;
 
-/// The namespace whose UID identifies a cluster, by the convention of OpenTelemetry.
-const SYSTEM_NAMESPACE: &str = "kube-system";
-
 /// The part of a watch that is about one kind.
 #[derive(Debug)]
 pub(super) struct KindWatch {
@@ -150,10 +147,8 @@ impl KindWatch {
         if is_known {
             self.position =
                 Some(HistoryPosition { replacements: cached.replacements, version: cached.version });
-            if self.client.kind == ObjectKind::Namespace
-                && let Some(system) = cached.objects.get(SYSTEM_NAMESPACE)
-            {
-                status.cluster_uid = system.to_message().uid;
+            if self.client.kind == ObjectKind::Namespace {
+                status.cluster_uid = cached.cluster_uid().unwrap_or_default();
             }
         }
         self.client.set_status(status, queue);

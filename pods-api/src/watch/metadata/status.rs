@@ -16,18 +16,16 @@ const HIDDEN_CAUSE: &str =
 /// may have the error of an attempt.
 pub(super) fn of(cached: &CachedObjects, has_details: bool) -> KindStatus {
     let not_current = if cached.exist() { State::Outdated } else { State::NeverListed };
-    let (problem, is_lasting) = match &cached.state {
+    let reason = match &cached.state {
         ObjectsState::Current if cached.is_stalled => return status(State::Outdated, STALLED),
         ObjectsState::Current => return status(State::Current, ""),
         ObjectsState::Unused | ObjectsState::Starting(_) => return status(not_current, NO_ANSWER),
-        ObjectsState::Behind(problem) => (problem, false),
-        ObjectsState::Stale(problem) => (problem, true),
+        ObjectsState::Stale(FollowProblem { reason, is_forbidden: true }) => {
+            return status(State::Forbidden, reason);
+        }
+        ObjectsState::Behind(reason) | ObjectsState::Stale(FollowProblem { reason, .. }) => reason,
     };
-
-    let FollowProblem { reason, is_forbidden } = problem;
-    // An API server that starts refuses everyone for a moment, which is no reason to drop the objects.
-    let state = if *is_forbidden && (is_lasting || !cached.exist()) { State::Forbidden } else { not_current };
-    status(state, if has_details || *is_forbidden { reason } else { HIDDEN_CAUSE })
+    status(not_current, if has_details { reason } else { HIDDEN_CAUSE })
 }
 
 pub(super) fn without_api_server() -> KindStatus {

@@ -132,7 +132,7 @@ fn deleted_pods_come_only_on_request_and_as_the_caller_saw_them() {
 fn age_of_a_deleted_pod_grows() {
     let cluster = Cluster::new();
     let server = cluster.start(&[]);
-    let before = std::time::Instant::now();
+    let before = Instant::now();
     cluster.api_server.change(|cluster| cluster.delete("pods", "web"));
     until_deleted(&server, 1.0);
     let age = || sync(&server, true, &[]).last().unwrap().deleted_ms_ago;

@@ -193,6 +193,19 @@ async fn missing_permission_is_reported_with_the_fix() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn api_server_that_starts_causes_no_advice_to_grant_a_permission() {
+    let fixture = Fixture::start(|cluster| {
+        cluster.is_starting = true;
+        cluster.forbids_server = true;
+    });
+    fixture.eventually("a problem", |fixture| fixture.report().problem.is_some()).await;
+    let problem = fixture.report().problem.clone().unwrap();
+    assert!(problem.contains("it is starting") && !problem.contains("grant"), "{problem}");
+    // No API server starts for so long.
+    fixture.eventually_problem("grant this user").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn retry_after_delays_the_next_request() {
     let fixture = Fixture::start(|cluster| {
         cluster.refusals.push_back(Refusal {

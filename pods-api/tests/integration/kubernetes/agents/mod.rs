@@ -16,12 +16,15 @@ use std::io::Write as _;
 use pods_api::api::kubernetes::tokens::testing::TokenIssuer;
 use pods_api::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TARGET_HEADER, TlsListener};
+use pods_api_proto::podsapi::v1::ObjectKind;
+use pods_api_proto::podsapi::v1::kind_status::State;
 use serde_json::{Value, json};
 
 use super::client::{Response, exchange};
 use super::tls::TlsServer;
 use super::{OTHER, WEB, manifest, setup};
 use crate::harness::{TIMEOUT, eventually, pod_manifest};
+use crate::support::metadata::MetadataFollower;
 
 const ALL_RIGHTS: [&str; 7] = [
     "get pods",
@@ -221,6 +224,20 @@ fn server_that_may_not_read_namespaces_forwards_and_says_so() {
     node.api_server.cluster().forbids_server = true;
     assert!(node.is_forwarded("/api/v1/namespaces"));
     node.tls.server.wait_for_report("this server may not list and watch namespaces");
+}
+
+#[test]
+fn forbidden_namespaces_are_a_problem_of_agents_only_if_one_has_asked() {
+    let node = Node::with_pods_of_cluster();
+    node.api_server.cluster().forbidden_resource = Some("namespaces");
+    assert_eq!(node.get("/api/v1/nodes/node-1").code, 200);
+    let server = &node.tls.server;
+    MetadataFollower::new(&server.socket(), &[ObjectKind::Namespace]).until_state(State::Forbidden);
+    let report = String::from_utf8(server.client(&["doctor"]).stdout).unwrap();
+    assert!(report.contains("grant it") && !report.contains("namespaces are forwarded"), "{report}");
+
+    assert!(node.is_forwarded("/api/v1/namespaces"));
+    server.wait_for_report("requests for namespaces are forwarded");
 }
 
 #[test]

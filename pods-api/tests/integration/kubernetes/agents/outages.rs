@@ -85,7 +85,7 @@ fn watches_of_the_server_share_one_connection() {
 }
 
 #[test]
-fn five_thousand_namespaces_are_listed_once_and_in_compressed_pages() {
+fn five_thousand_namespaces_are_listed_once_and_compressed() {
     let node = Node::start("node", &[]);
     let size: usize =
         (1..5000).map(|number| node.api_server.cluster().add_namespace(&format!("team-{number}"))).sum();
@@ -103,6 +103,7 @@ fn five_thousand_namespaces_are_listed_once_and_in_compressed_pages() {
     node.api_server.set_unreachable(false);
     assert_eq!(watch.event_of("new"), "ADDED");
     let cluster = node.api_server.cluster();
-    let pages = cluster.requests.iter().filter(|request| request.target.contains("/namespaces?limit=500"));
-    assert_eq!(pages.map(|page| &page.head.headers["accept-encoding"]).collect::<Vec<_>>(), ["gzip"; 10]);
+    let is_list = |target: &str| target.contains("/namespaces?") && target.contains("sendInitialEvents");
+    let lists = cluster.requests.iter().filter(|request| is_list(&request.target));
+    assert_eq!(lists.map(|list| &list.head.headers["accept-encoding"]).collect::<Vec<_>>(), ["gzip"]);
 }
