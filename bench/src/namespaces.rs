@@ -2,11 +2,12 @@
 //! stream of namespaces receives.
 //!
 //! Two servers run side by side, each with a simulated API server. Their nodes have the same pods, in the
-//! same namespaces. Each server has one watch of pods and one of metadata.
+//! same namespaces. Each server has one watch of pods and one of metadata. A third server shows how its costs
+//! grow with ten times as many namespaces. Last, `cluster` compares the first sync with that of an informer.
 
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use pods_api::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
 use pods_api_proto::podsapi::v1::MetadataEvent;
@@ -20,6 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 
+use crate::cluster::first_sync_of_namespaces;
 use crate::launch::{self, NODE_NAME, RunningServer};
 use crate::load::watch_metadata;
 use crate::measure::{ServerCgroups, Usage};
@@ -30,6 +32,7 @@ const PODS: usize = 110;
 /// The namespaces in which the node has pods. The small cluster has no others, apart from `kube-system`.
 const LOCAL_NAMESPACES: usize = 20;
 const MANY_NAMESPACES: usize = 5_000;
+const MOST_NAMESPACES: usize = 50_000;
 /// How often a pod is added, relabelled and deleted in a round.
 const LIVES: usize = 200;
 const ROUNDS: usize = 9;
@@ -38,9 +41,32 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const CHANGE: &str = "CPU of a pod's change";
 const RECEIVED: &str = "bytes that a client receives";
 
+/// The rows of [`MeasuredNode::first_sync`].
+const FIRST_SYNC: [(&str, Unit); 3] = [
+    ("time until the first sync", Unit::Micros),
+    ("CPU until the first sync", Unit::Micros),
+    ("added memory", Unit::Bytes),
+];
+
+/// Options of `namespaces`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct NamespaceOptions {
+    /// Namespaces of the largest simulated cluster.
+    #[arg(long, default_value_t = MOST_NAMESPACES)]
+    most: usize,
+    /// Namespaces at the real API server. With 0, none is started.
+    #[arg(long, default_value_t = MANY_NAMESPACES)]
+    real: usize,
+    /// Rounds of each measurement [default: 9, with --quick 1].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=100))]
+    rounds: Option<u16>,
+}
+
 /// A server with its cluster and its two clients.
 struct MeasuredNode {
     namespaces: usize,
+    /// The costs of the first list.
+    first_sync: [f64; FIRST_SYNC.len()],
     pods: Streaming<WatchPodsEvent>,
     metadata: Streaming<MetadataEvent>,
     /// The size of the events of `metadata` that had an object.
@@ -51,17 +77,64 @@ struct MeasuredNode {
     _directory: TempDir,
 }
 
-/// Measures both clusters in turn.
-pub(crate) fn namespaces(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
+/// Measures the simulated clusters in turn, and then the real one.
+pub(crate) fn namespaces(options: &NamespaceOptions, setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
+    ensure!(options.most > MANY_NAMESPACES, "--most must exceed {MANY_NAMESPACES}");
+    let rounds = options.rounds.map_or(if setup.is_quick { 1 } else { ROUNDS }, usize::from);
+    let title = format!("A node with {PODS} pods in {LOCAL_NAMESPACES} namespaces, and a watch of metadata");
+    let mut experiment = Experiment::new("namespaces", title);
+    experiment.notes.push(
+        "the bytes are those of the objects of the initial sync, and of a new label on each namespace"
+            .to_owned(),
+    );
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut figures = Figures::new("By the number of namespaces");
-    setup.step("starting the servers")?;
-    let mut few = MeasuredNode::start(LOCAL_NAMESPACES, &runtime, &mut figures, setup)?;
-    let mut many = MeasuredNode::start(MANY_NAMESPACES, &runtime, &mut figures, setup)?;
+    measure_first_syncs(options.most, rounds, &runtime, &mut figures, setup)?;
+    measure_changes(rounds, &runtime, &mut figures, setup)?;
+    experiment.tables.push(figures);
+    if options.real > 0 {
+        experiment.tables.push(first_sync_of_namespaces(options.real, rounds, setup)?);
+    }
+    Ok(experiment)
+}
 
-    let rounds = if setup.is_quick { 1 } else { ROUNDS };
+fn measure_first_syncs(
+    most: usize,
+    rounds: usize,
+    runtime: &Runtime,
+    figures: &mut Figures,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<()> {
     for round in 1..=rounds {
-        setup.step(&format!("round {round} of {rounds}"))?;
+        setup.step(&format!("round {round} of {rounds}: first syncs"))?;
+        let mut measure = |namespaces| {
+            let node = MeasuredNode::start(namespaces, runtime, setup)?;
+            for ((row, unit), value) in FIRST_SYNC.into_iter().zip(node.first_sync) {
+                figures.add(row, &node.column(), unit, value);
+            }
+            anyhow::Ok(node.first_sync)
+        };
+        measure(LOCAL_NAMESPACES)?;
+        let of_many = measure(MANY_NAMESPACES)?;
+        let of_most = measure(most)?;
+        for (index, (row, _)) in FIRST_SYNC.into_iter().enumerate() {
+            figures.add(row, "most over many", Unit::Factor, of_most[index] / of_many[index]);
+        }
+    }
+    Ok(())
+}
+
+fn measure_changes(
+    rounds: usize,
+    runtime: &Runtime,
+    figures: &mut Figures,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<()> {
+    let mut few = MeasuredNode::start(LOCAL_NAMESPACES, runtime, setup)?;
+    let mut many = MeasuredNode::start(MANY_NAMESPACES, runtime, setup)?;
+    for round in 1..=rounds {
+        setup.step(&format!("round {round} of {rounds}: changes"))?;
         let of_few = runtime.block_on(few.measure(round))?;
         let of_many = runtime.block_on(many.measure(round))?;
         for (index, (row, unit)) in [(CHANGE, Unit::Micros), (RECEIVED, Unit::Bytes)].into_iter().enumerate()
@@ -71,25 +144,12 @@ pub(crate) fn namespaces(setup: &ExperimentSetup) -> anyhow::Result<Experiment> 
             figures.add(row, "many over few", Unit::Factor, of_many[index] / of_few[index]);
         }
     }
-
-    let title = format!("A node with {PODS} pods in {LOCAL_NAMESPACES} namespaces, and a watch of metadata");
-    let mut experiment = Experiment::new("namespaces", title);
-    experiment.notes.push(
-        "the bytes are those of the objects of the initial sync, and of a new label on each namespace"
-            .to_owned(),
-    );
-    experiment.tables.push(figures);
-    Ok(experiment)
+    Ok(())
 }
 
 impl MeasuredNode {
-    /// Starts a server, and waits until both clients have synced. Adds the costs of the first list.
-    fn start(
-        namespaces: usize,
-        runtime: &Runtime,
-        figures: &mut Figures,
-        setup: &ExperimentSetup,
-    ) -> anyhow::Result<Self> {
+    /// Starts a server, and waits until both clients have synced.
+    fn start(namespaces: usize, runtime: &Runtime, setup: &ExperimentSetup) -> anyhow::Result<Self> {
         let api_server = FakeApiServer::new(|pod| {
             let pod = parse_json(pod.to_string().as_bytes()).expect("this is JSON");
             encode_pod(&pod).expect("this is a pod").to_vec()
@@ -124,6 +184,7 @@ impl MeasuredNode {
 
         let resident_before = server.memory()?.resident;
         let cost_before = Usage::of(server.target.pid)?;
+        let started = Instant::now();
         let (pods, metadata) = runtime.block_on(async {
             let channel = Endpoint::new(format!("unix://{}", socket.display()))?.connect().await?;
             let pods = PodsClient::new(channel).watch_pods(WatchPodsRequest::default()).await?.into_inner();
@@ -131,6 +192,7 @@ impl MeasuredNode {
         })?;
         let mut node = Self {
             namespaces,
+            first_sync: Default::default(),
             pods,
             metadata,
             received_bytes: 0,
@@ -141,10 +203,10 @@ impl MeasuredNode {
         };
         runtime.block_on(node.sync())?;
 
+        let micros = started.elapsed().as_secs_f64() * 1e6;
         let first_list = Usage::of(node.server.target.pid)?.since(&cost_before).micros_per(1);
         let added_bytes = node.server.memory()?.resident.saturating_sub(resident_before);
-        figures.add("CPU until the first sync", &node.column(), Unit::Micros, first_list);
-        figures.add("added memory", &node.column(), Unit::Bytes, added_bytes as f64);
+        node.first_sync = [micros, first_list, added_bytes as f64];
         Ok(node)
     }
 

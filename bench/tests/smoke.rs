@@ -138,10 +138,11 @@ fn peaks_are_measured_in_each_situation() {
 
 #[test]
 fn client_gets_the_same_bytes_with_few_and_with_many_namespaces() {
-    let output = bench(&["namespaces", "--quick", "--json", "--ours", &pods_api()]);
+    let output =
+        bench(&["namespaces", "--most=5001", "--real=0", "--quick", "--json", "--ours", &pods_api()]);
     let run: Value = serde_json::from_str(&stdout(&output)).unwrap();
     let namespaces = &run["experiments"][0];
-    assert_budgets_are_measured(namespaces);
+    assert!(figure(namespaces, "added memory", "most over many") > 0.0);
     assert_eq!(figure(namespaces, "bytes that a client receives", "many over few"), 1.0);
 }
 
@@ -387,6 +388,18 @@ fn shipper_on_a_kubernetes_node_makes_no_request_to_the_api_server() {
     assert!(figure(&shipper, "processor, large node", "requests to the API server") >= 3.0);
     assert!(figure(&shipper, "example, large node", "requests to the API server") < 1.0);
     assert_budgets_are_measured(&shipper);
+}
+
+#[test]
+#[ignore = "cargo xtask release runs it"]
+fn namespaces_on_a_kubernetes_node_need_no_more_requests_than_in_an_informer() {
+    let Some(namespaces) = run_on_kubernetes_node("namespaces", &["--most=5001", "--real=600"]) else {
+        return;
+    };
+    assert_budgets_are_measured(&namespaces);
+    assert!(
+        figure(&namespaces, "requests that the API server has answered", "pods-api over informer") <= 1.0
+    );
 }
 
 /// The value of a cell in the tables of an experiment with one round.

@@ -22,7 +22,7 @@ const DOCUMENT: &str = "docs/performance.md";
 const EXPERIMENTS: [(&str, bool); 15] = [
     ("compare", false),
     ("density", false),
-    ("namespaces", false),
+    ("namespaces", true),
     ("peaks", true),
     ("quota", true),
     ("neighbour", true),
@@ -68,7 +68,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         setup::ensure(Purpose::Containers)?;
     }
     if is_root
-        && ["cluster", "dense", "informers", "shipper", "fleet", "moved", "chart"].into_iter().any(is_wanted)
+        && ["namespaces", "cluster", "dense", "informers", "shipper", "fleet", "moved", "chart"]
+            .into_iter()
+            .any(is_wanted)
     {
         setup::ensure(Purpose::Cluster)?;
     }

@@ -97,7 +97,7 @@ impl Drop for GoCaller {
 /// Builds a program in `bench` into the directory of this one, where Go finds it up to date the next time.
 pub(super) fn build(name: &str, setup: &ExperimentSetup) -> anyhow::Result<PathBuf> {
     setup.step("building the clients in Go")?;
-    let program = std::env::current_exe()?.with_file_name(format!("pods-bench-{name}"));
+    let program = std::env::current_exe()?.with_file_name(format!("pods-bench-{}", name.replace('/', "-")));
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
     output(Command::new("go").args(["build", "-buildvcs=false", "-o"]).arg(&program).current_dir(sources))?;
     Ok(program)

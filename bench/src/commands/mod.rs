@@ -20,7 +20,7 @@ use crate::detect::detect;
 use crate::fleet::{FleetOptions, MovedOptions, chart, fleet, moved};
 use crate::kernel::kernel;
 use crate::launch;
-use crate::namespaces::namespaces;
+use crate::namespaces::{NamespaceOptions, namespaces};
 use crate::neighbour::{neighbour, run_greedy_caller};
 use crate::peaks::{PeakOptions, peaks};
 use crate::servers::{self, ServeOptions};
@@ -57,8 +57,8 @@ enum DevelopmentCommand {
     Compare(ExperimentCommand<CompareOptions>),
     /// Measure how costs grow with the number and the size of the pods.
     Density(ExperimentCommand<DensityOptions>),
-    /// Measure whether the costs depend on the number of namespaces in the cluster.
-    Namespaces(ExperimentCommand<()>),
+    /// Measure whether the costs depend on the number of namespaces in the cluster, and compare their first sync with that of an informer. Needs root, unless `--real 0`.
+    Namespaces(ExperimentCommand<NamespaceOptions>),
     /// Measure the peak of the memory at a start, a relist, a restart and a handover. Needs root.
     Peaks(ExperimentCommand<PeakOptions>),
     /// Measure how soon a watch reports the end of a container. Needs root.
@@ -128,7 +128,7 @@ fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
     match command {
         Command::Compare(command) => command.execute(compare)?,
         Command::Density(command) => command.execute(density)?,
-        Command::Namespaces(command) => command.execute(|(), setup| namespaces(setup))?,
+        Command::Namespaces(command) => command.execute(namespaces)?,
         Command::Peaks(command) => command.execute(peaks)?,
         Command::Detect(command) => command.execute(|(), setup| detect(setup))?,
         Command::Kernel(command) => command.execute(|(), setup| kernel(setup))?,

@@ -31,7 +31,7 @@ pub(crate) use containers::{WatchUntil, watch_containers};
 pub(crate) use event_watch::EventWatch;
 pub(crate) use fanout::{FanoutPlan, fan_out, read_changes};
 pub(crate) use informers::Informers;
-pub(crate) use metadata::watch_metadata;
+pub(crate) use metadata::{watch_kinds, watch_metadata};
 pub(crate) use outcome::{LoadOutcome, Observer};
 pub(crate) use pod_changer::PodChanger;
 pub(crate) use requests::{RequestPace, RequestPlan, observed_request, request};
