@@ -176,7 +176,7 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_MAX_WATCHERS", default_value = "4096", value_name = "N", help_heading = LIMITS)]
     pub(super) max_watchers: NonZeroUsize,
     /// Memory for events that slow watches have not read. With more, the slowest watches end. Unfinished
-    /// requests and unread responses can use the same amount again
+    /// requests, unread responses and the old pods of slow lists can use the same amount again
     #[arg(long, env = "PODS_API_MAX_PINNED_BYTES", default_value = "256MiB", value_name = "SIZE", help_heading = LIMITS,
           value_parser = parse_memory_limit)]
     pub(super) max_pinned_bytes: usize,
