@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use http::request::Parts;
 use http::{StatusCode, header};
@@ -68,6 +69,8 @@ pub struct Cluster {
     pub stale_namespaces: Option<(u64, Vec<Object>)>,
     /// While this is set, watches get no events.
     pub holds_events: bool,
+    /// How long each piece of a watch takes, as on a slow link.
+    pub piece_delay: Option<Duration>,
 
     /// Whether the feature gate `WatchList` is off.
     pub no_streaming_lists: bool,

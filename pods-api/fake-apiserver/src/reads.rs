@@ -239,7 +239,11 @@ impl FakeApiServer {
             end: now + Duration::from_secs(seconds),
             has_ended: version < cluster.compacted,
         };
+        let piece_delay = cluster.piece_delay;
         let pieces = stream::unfold(watch, move |mut watch| async move {
+            if let Some(delay) = piece_delay {
+                sleep_until(Instant::now() + delay).await;
+            }
             let piece = watch.next().await?.map(|piece| if is_compressed { gzip(&piece) } else { piece });
             Some((piece.map(Bytes::from), watch))
         });

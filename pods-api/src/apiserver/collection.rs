@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use self::page_splitter::PageSplitter;
 use super::request::{ACCEPT_PODS, RESPONSE_TIMEOUT, ResponseBody};
@@ -99,7 +99,10 @@ impl<T: Object> Collection<T> {
             Freshness::NotOlderThan(version) => format!("&resourceVersion={version}"),
             Freshness::Latest => String::new(),
         };
-        match self.streaming_list(api, &version_query).await {
+        // Tenants are routed by namespaces, so a cache that lags must not answer for them. Without a version,
+        // the cache of the API server first catches up, as it does for an informer.
+        let streamed_version = if self.resource == Resource::Pods { version_query.as_str() } else { "" };
+        match self.streaming_list(api, streamed_version).await {
             Err(error) if error.suggests_ordinary_list() => tracing::debug!(%error, "no streaming list"),
             result => return result,
         }
@@ -230,29 +233,36 @@ impl<T: Object> Collection<T> {
         let media_type = watch.body.media_type;
         let mut objects = HashMap::new();
         let mut budget = self.list_limit.budget();
-        let read = async {
-            loop {
-                match watch.next_event().await? {
-                    WatchEvent::Changed(object) => {
-                        if let Some(object) = self.decode_listed(media_type, &object, &mut budget)? {
-                            objects.insert(object.id().to_owned(), (self.compact)(object));
-                        }
-                    }
-                    WatchEvent::Deleted(object) => {
-                        if let Some(object) = (self.decode)(media_type, &object)? {
-                            objects.remove(object.id());
-                        }
-                    }
-                    WatchEvent::Bookmark { version, ends_initial_events: true } => {
-                        return Ok((objects.into_values().collect(), version, Some(watch)));
-                    }
-                    WatchEvent::Failed(status) => return Err(ApiServerError::from_event(status)),
-                    WatchEvent::Bookmark { .. } | WatchEvent::Unknown => {}
-                }
+        let mut most_objects = 0;
+        let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
+        loop {
+            // An old server ignores `sendInitialEvents`, so it never sends the bookmark. But a long list can be
+            // slow, so it gets more time while it grows.
+            if objects.len() > most_objects {
+                most_objects = objects.len();
+                deadline = Instant::now() + RESPONSE_TIMEOUT;
             }
-        };
-        // An old server ignores `sendInitialEvents`, so it never sends the bookmark.
-        timeout(RESPONSE_TIMEOUT, read).await.unwrap_or(Err(ApiServerError::EndlessList))
+            let Ok(event) = timeout_at(deadline, watch.next_event()).await else {
+                return Err(ApiServerError::EndlessList);
+            };
+            match event? {
+                WatchEvent::Changed(object) => {
+                    if let Some(object) = self.decode_listed(media_type, &object, &mut budget)? {
+                        objects.insert(object.id().to_owned(), (self.compact)(object));
+                    }
+                }
+                WatchEvent::Deleted(object) => {
+                    if let Some(object) = (self.decode)(media_type, &object)? {
+                        objects.remove(object.id());
+                    }
+                }
+                WatchEvent::Bookmark { version, ends_initial_events: true } => {
+                    return Ok((objects.into_values().collect(), version, Some(watch)));
+                }
+                WatchEvent::Failed(status) => return Err(ApiServerError::from_event(status)),
+                WatchEvent::Bookmark { .. } | WatchEvent::Unknown => {}
+            }
+        }
     }
 
     async fn get(

@@ -39,6 +39,8 @@ pub(crate) struct CachedObjects {
     pub(crate) version: Revision,
     /// Counts how often the objects were replaced. Each replacement expires the open watches.
     pub(crate) replacements: u64,
+    /// Counts the lists, also those that have found no change.
+    pub(crate) lists: u64,
     /// Counts the attempts that have ended as [`ObjectsState::Stale`]. Each ends the open watches.
     pub(crate) failures: u64,
     /// The history has all changes after this version.
@@ -189,6 +191,7 @@ impl CachedObjects {
             self.replacements += 1;
         }
         self.version = version;
+        self.lists += 1;
     }
 
     /// Applies a watch event, and appends it to the history, from which watches read. `after` is the new

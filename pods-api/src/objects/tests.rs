@@ -89,7 +89,7 @@ fn busy(matches: &'static str, seconds: u32) -> Refusal {
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_list_and_the_watch_are_one_request_to_the_watch_cache() {
+async fn first_list_and_the_watch_are_one_request_for_the_latest_state() {
     let server = cluster("first");
     add_namespaces(&mut server.cluster(), 1200);
     let fixture = Fixture::start(&server);
@@ -98,7 +98,24 @@ async fn first_list_and_the_watch_are_one_request_to_the_watch_cache() {
     fixture.until(ObjectKind::Namespace, |cached| cached.objects.len() == 1203).await;
 
     let requests = requests_for_namespaces(&server);
-    assert!(matches!(&requests[..], [only] if only.ends_with("&resourceVersion=0")), "{requests:?}");
+    assert!(
+        matches!(&requests[..], [only] if only.ends_with("resourceVersionMatch=NotOlderThan")),
+        "{requests:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_streaming_list_can_take_longer_than_another_response() {
+    let server = cluster("first");
+    server.change(|cluster| {
+        add_namespaces(cluster, 3000);
+        cluster.piece_delay = Some(20 * SECOND);
+    });
+    let started = Instant::now();
+    let fixture = Fixture::start(&server);
+    fixture.until_current(ObjectKind::Namespace).await;
+    assert!(started.elapsed() > 120 * SECOND);
+    assert_eq!(requests_for_namespaces(&server).len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
