@@ -55,8 +55,9 @@ pub(crate) struct MetadataHub {
     pod_namespaces: Mutex<PodNamespaces>,
     /// The pods that have got another verdict. Only the holder of `pod_namespaces` appends.
     decided: Log<PodUid>,
-    /// The last state of the Node, also after its deletion. It is locked like `pod_namespaces`.
-    last_node: Mutex<Option<Arc<ClusterObject>>>,
+    /// The last state of the Node, also after its deletion, with the cache's count of lists at that time.
+    /// It is locked like `pod_namespaces`.
+    last_node: Mutex<Option<(Arc<ClusterObject>, u64)>>,
     /// The number of open watches of each kind. A watch counts itself before it loads the pods, and the store
     /// reads the count after it has published them. Both use `SeqCst`, so that one of them sees the other.
     open: [AtomicUsize; ObjectKind::ALL.len()],
@@ -156,13 +157,12 @@ impl MetadataHub {
     /// Notes the cached Node, and returns its last state.
     fn last_node(&self, cached: &CachedObjects) -> Option<Arc<ClusterObject>> {
         let mut last = lock(&self.last_node);
-        match cached.objects.values().next() {
-            Some(node) => *last = Some(node.clone()),
-            // The Node is not known, rather than deleted.
-            None if !cached.exist() => *last = None,
-            None => {}
+        if let Some(node) = cached.objects.values().next() {
+            *last = Some((node.clone(), cached.lists));
         }
-        last.clone()
+        // Only an event proves a deletion. A list without the Node can be that of another cluster.
+        last.take_if(|(_, lists)| *lists != cached.lists);
+        last.as_ref().map(|(node, _)| node.clone())
     }
 
     async fn relay_kind(&self, cache: &ObjectCache) {

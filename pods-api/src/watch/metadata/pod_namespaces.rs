@@ -69,7 +69,9 @@ impl PodNamespaces {
         if is_start && !cached.exist() {
             return Vec::new();
         }
-        let is_restored = is_start && cached.replacements == 0 && cached.state != ObjectsState::Current;
+        // The saved namespaces can be older than a pod that the API server has listed since.
+        let has_saved_namespaces = cached.replacements == 0 && cached.state != ObjectsState::Current;
+        let is_restored = is_start && has_saved_namespaces && facts.borrow().has_only_saved_pods;
         if is_restored {
             self.earlier_than_pods = cached.version;
         }
@@ -134,7 +136,7 @@ impl PodNamespaces {
         changed
     }
 
-    /// `is_restored` is whether the cache has only just read the saved namespaces.
+    /// `is_restored` is whether the server has only just read the saved pods and namespaces.
     fn update_pod(&mut self, uid: &PodUid, cached: &CachedObjects, snapshot: &Snapshot, is_restored: bool) {
         let pod = snapshot.get_or_deleted(uid.as_str());
         let mut known = None;

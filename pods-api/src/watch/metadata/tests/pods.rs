@@ -206,6 +206,22 @@ async fn restored_pod_has_the_restored_namespace_until_a_list_has_another() {
     assert_eq!(server.told(), ["web in ?", "teller in bank1"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn current_pod_does_not_get_a_restored_namespace() {
+    let mut server = Server::new();
+    server.put_pod("web", "shop", "web");
+    server.objects.get(Namespace).start(&"n1".into());
+    server.change(Namespace, &object("shop", "1", "red"));
+    server.interrupt_namespaces();
+    let mut watch = server.watch_pods(&WatchOptions::default());
+    assert_eq!(told(&mut watch), [""; 0]);
+
+    server.list(Namespace, &[object("shop", "2", "blue")]);
+    told(&mut watch);
+    advance(Duration::from_secs(1)).await;
+    assert_eq!(server.told(), ["web in shop2"]);
+}
+
 #[test]
 fn watch_tells_only_of_selected_pods_and_only_while_the_namespaces_are_known() {
     let mut server = Server::with_namespaces();
@@ -235,11 +251,30 @@ fn deleted_node_stays_for_the_watches_that_ask() {
     let mut early = watch(&server);
     server.list(Node, &[object("n1", "", "red")]);
     events(&mut early);
-    server.list(Node, &[]);
+    let deleted = server.with_next_version(&object("n1", "", "red"));
+    server.apply(Node, Event::Deleted(deleted));
     assert_eq!(events(&mut early), [""; 0]);
     assert_eq!(events(&mut watch(&server)), ["n1 red", "Node Current", "Synced"]);
     assert_eq!(events(&mut server.watch(&[Node])), ["Node Current", "Synced"]);
 
     server.objects.get(Node).fail(FollowProblem { reason: "grant it".into(), is_forbidden: true });
     assert_eq!(events(&mut early), ["-n1", "Node Forbidden"]);
+}
+
+#[test]
+fn node_of_a_former_cluster_does_not_stay() {
+    let mut server = Server::new();
+    let request = MetadataRequest { kinds: vec![Node], has_deleted_node: true, ..MetadataRequest::default() };
+    let mut watch =
+        server.hub.subscribe_to_metadata(&WatchOptions::default(), request, Waker::noop()).unwrap();
+    for is_deleted_first in [false, true] {
+        server.list(Node, &[object("n1", "", "red")]);
+        events(&mut watch);
+        if is_deleted_first {
+            let deleted = server.with_next_version(&object("n1", "", "red"));
+            server.apply(Node, Event::Deleted(deleted));
+        }
+        server.list(Node, &[]);
+        assert_eq!(events(&mut watch), ["-n1"]);
+    }
 }
