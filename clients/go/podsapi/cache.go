@@ -164,7 +164,7 @@ func (c *Cache) ByLogPath(path string) (Match, bool) {
 
 // follow applies the events of a watch until ctx ends.
 func (c *Cache) follow(ctx context.Context, w *watch) {
-	var synced []*entry
+	var synced, deleted []*entry
 	wasRefused := false
 	for event, err := range w.events(ctx) {
 		switch {
@@ -174,18 +174,20 @@ func (c *Cache) follow(ctx context.Context, w *watch) {
 			}
 			logStale(w.logger, "the cache of pods is stale", c.Stale(), err)
 			c.setHealth(err, IsRefusal(err))
-			synced, wasRefused = nil, wasRefused || IsRefusal(err)
+			synced, deleted, wasRefused = nil, nil, wasRefused || IsRefusal(err)
 		case event.Type == SyncStarted:
 			if wasRefused {
 				// The agent has been admitted, probably also to the namespaces and the Node.
 				c.update(func(s *store) { s.objects.retryDenied() })
 			}
-			synced, wasRefused = nil, false
+			synced, deleted, wasRefused = nil, nil, false
+		case event.Type == SyncPod && event.deletion != nil:
+			deleted = c.store.appendDeleted(deleted, &entry{pod: event.Pod, deletion: event.deletion})
 		case event.Type == SyncPod:
-			synced = append(synced, &entry{pod: event.Pod, hash: event.hash, deletion: event.deletion})
+			synced = append(synced, &entry{pod: event.Pod, hash: event.hash})
 		case event.Type == SyncDone:
-			c.sync(synced, hiddenBy(w.rule), w.logger)
-			synced = nil
+			c.sync(append(synced, deleted...), hiddenBy(w.rule), w.logger)
+			synced, deleted = nil, nil
 		case event.Type == Resumed:
 			c.setHealth(nil, false)
 		case event.Type == Updated:

@@ -21,8 +21,8 @@ const (
 	kubeletSocket = "/var/lib/kubelet/pods-api/pods-api.sock"
 )
 
-const closedSocketAdvice = "run as root, or admit the agent: in the chart of pods-api with " +
-	"--set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and otherwise with --socket-mode and --allow of the server"
+const closedSocketAdvice = "run as root, or admit the agent: in the chart of pods-api with helm upgrade " +
+	"--reset-then-reuse-values --set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and otherwise with --socket-mode and --allow of the server"
 
 // sockets chooses between the socket of pods-api and that of the kubelet.
 type sockets struct {

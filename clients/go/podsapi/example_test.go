@@ -42,7 +42,7 @@ func ExampleCache_Handle() {
 	log.Fatal(err)
 }
 
-// A unit test needs no server. The cache still finds a deleted pod for a minute, and says that it was deleted.
+// A unit test needs no server. The cache still finds a deleted pod for two minutes, and says that it was deleted.
 func ExampleNewFakeCache() {
 	web := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "1"}}
 	pods, writer := podsapi.NewFakeCache(web)

@@ -47,8 +47,8 @@ func (w *FakeWriter) Delete(uid types.UID) { w.cache.update(func(s *store) { s.r
 // SetStale makes the cache stale for this reason, or current again with nil.
 func (w *FakeWriter) SetStale(reason error) { w.cache.setHealth(reason, IsRefusal(reason)) }
 
-// PutNamespace adds a copy of a namespace, or replaces the one that has the same name. If that has another UID, its pods keep
-// it in [Cache.NamespaceOf], except for running static pods.
+// PutNamespace adds a copy of a namespace, or replaces the one that has the same name. If that has another UID, its deleted
+// and terminating pods keep it in [Cache.NamespaceOf]. Running static pods get the new one, and other pods have none.
 func (w *FakeWriter) PutNamespace(namespace Object) {
 	w.cache.update(func(s *store) { s.putObject(kindNamespace, namespace.clone()) })
 }

@@ -38,7 +38,8 @@ type MetadataHandler struct {
 // [ErrNotKnown].
 //
 // A namespace can be deleted and created again, for another tenant. An old pod then gives the old namespace or an error, but
-// never the new one. A running static pod has the namespace that has its name now.
+// never the new one. A running static pod has the namespace that has its name now, and so can a pod whose
+// namespace was removed by force.
 func (c *Cache) NamespaceOf(pod *corev1.Pod) (*Object, error) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()

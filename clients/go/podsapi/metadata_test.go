@@ -177,6 +177,7 @@ func TestFakeCacheNeverWaitsAndKnowsTheNamespacesOfItsPods(t *testing.T) {
 		equal(t, time.Since(start), 0)
 		for _, tenant := range []string{"first", "second"} {
 			writer.PutNamespace(Object{Name: "shop", UID: types.UID(tenant), Labels: map[string]string{"tenant": tenant}})
+			writer.Delete("old")
 		}
 		writer.Put(pod("new"))
 		equal(t, tenant(must(c.NamespaceOf(pod("old"))))+" "+tenant(must(c.NamespaceOf(pod("new")))), "first second")

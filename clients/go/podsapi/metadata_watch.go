@@ -135,9 +135,9 @@ func (r *objectReader) apply(s *store, event metadataEvent) {
 		if event.kind == kindNamespace {
 			s.objects.setClusterUID(event.clusterUID)
 			s.objects.areToldByServer = event.hasPods
-			s.assignAllByName()
 		}
 		s.objects.setState(event.kind, event.state, event.problem)
+		s.assignAllByName()
 	}
 }
 

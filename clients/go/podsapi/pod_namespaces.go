@@ -14,7 +14,7 @@ var errNamespaceOfPod = fmt.Errorf("%w: the server cannot tell which namespace o
 
 // A podNamespace stays as long as the server or the cache has its pod. Either can have it first, and last.
 type podNamespace struct {
-	// It is nil if the server has said that it is not known.
+	// It is nil if it cannot be known.
 	object     *Object
 	isAtServer bool
 }
@@ -68,11 +68,16 @@ func (s *objectStore) updateForPods(namespace *Object) {
 // assignByName gives a pod that is not deleted the namespace of its name, unless it has one, or the server tells it.
 func (s *objectStore) assignByName(pod *corev1.Pod) {
 	named := s.namespaces[pod.Namespace]
-	if s.areToldByServer || named == nil || s.removed[pod.Namespace] {
+	// An outdated namespace can be an earlier one of the same name.
+	if s.areToldByServer || s.kinds[kindNamespace].state != stateCurrent || named == nil || s.removed[pod.Namespace] {
 		return
 	}
-	if _, has := s.ofPods[pod.UID]; !has || isStatic(pod) {
+	switch own, has := s.ofPods[pod.UID]; {
+	case !has || isStatic(pod):
 		s.ofPods[pod.UID] = podNamespace{object: named}
+	case own.object != nil && own.object.UID != named.UID && pod.DeletionTimestamp == nil:
+		// A pod does not outlive its namespace, so this one may have come before the news of the next.
+		s.ofPods[pod.UID] = podNamespace{}
 	}
 }
 

@@ -91,6 +91,19 @@ func (s *store) sync(entries []*entry, hidden hiddenFields) (changed bool) {
 	return changed
 }
 
+// appendDeleted collects the deleted pods of a sync, which come with the oldest first. It applies the limits at once, because
+// the server can have far more. It needs no lock.
+func (s *store) appendDeleted(deleted []*entry, e *entry) []*entry {
+	if time.Since(e.deletion.at) > s.keepDeleted {
+		return deleted
+	}
+	if deleted = append(deleted, e); len(deleted) > s.maxDeleted {
+		deleted[0] = nil
+		return deleted[1:]
+	}
+	return deleted
+}
+
 // addDeleted adds the deleted pods of a sync. No handler learns of them.
 func (s *store) addDeleted(entries []*entry) {
 	for _, e := range entries {
@@ -133,10 +146,7 @@ func (s *store) put(e *entry) {
 		next.old = old.pod
 	}
 	s.insert(e)
-	// An outdated namespace can be an earlier one of the same name.
-	if s.objects.kinds[kindNamespace].state == stateCurrent {
-		s.objects.assignByName(e.pod)
-	}
+	s.objects.assignByName(e.pod)
 	switch {
 	case next.old == nil && s.waiting.isEnabled && s.objects.expectsNamespaceOf(e.pod):
 		s.waiting.add(e.pod.UID)

@@ -274,3 +274,14 @@ func TestFakeCacheCopiesItsPodsAndCanBeStale(t *testing.T) {
 		}
 	})
 }
+
+func TestSyncHoldsNoMoreDeletedPodsThanTheCacheKeeps(t *testing.T) {
+	s := store{keepDeleted: time.Hour, maxDeleted: 2}
+	var deleted []*entry
+	for _, step := range []struct{ minutesAgo, held int }{{90, 0}, {30, 1}, {20, 2}, {10, 2}} {
+		e := &entry{deletion: &deletion{at: time.Now().Add(-time.Duration(step.minutesAgo) * time.Minute)}}
+		deleted = s.appendDeleted(deleted, e)
+		equal(t, len(deleted), step.held)
+		equal(t, step.held == 0 || deleted[step.held-1] == e, true)
+	}
+}

@@ -52,7 +52,7 @@ func (s streamCall) call(ctx context.Context, socket string, read func(grpc.Clie
 	if err != nil {
 		return err
 	}
-	connection, err := newWatchConnection(socket)
+	connection, err := newWatchConnection(socket, grpc.WithReadBufferSize(smallReadBufferBytes))
 	if err != nil {
 		return err
 	}

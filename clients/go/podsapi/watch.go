@@ -31,6 +31,8 @@ const (
 	windowBytes = 1 << 20
 	// A watch sends only one small request. gRPC would keep a buffer of 32 KiB for that.
 	writeBufferBytes = 2 << 10
+	// The streams of containers and of metadata have small messages, so they need no 32 KiB to read, either.
+	smallReadBufferBytes = 4 << 10
 )
 
 // The values of v1alpha1.EventType.
@@ -133,11 +135,11 @@ func (r *retryPause) after(start time.Time, err error) time.Duration {
 	return pause + rand.N(pause)
 }
 
-func newWatchConnection(socket string) (*connection, error) {
-	return newConnection(socket,
+func newWatchConnection(socket string, options ...grpc.DialOption) (*connection, error) {
+	return newConnection(socket, append(options,
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.WithInitialWindowSize(windowBytes), grpc.WithInitialConnWindowSize(windowBytes),
-		grpc.WithWriteBufferSize(writeBufferBytes))
+		grpc.WithWriteBufferSize(writeBufferBytes))...)
 }
 
 func sleep(ctx context.Context, duration time.Duration) {

@@ -118,9 +118,9 @@ fn describe(status: &Status) -> String {
 fn advice(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::PermissionDenied => {
-            "run as root, or admit the agent: in the chart of pods-api with \
-             --set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and otherwise with --socket-mode and \
-             --allow of the server"
+            "run as root, or admit the agent: in the chart of pods-api with helm upgrade \
+             --reset-then-reuse-values --set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and \
+             otherwise with --socket-mode and --allow of the server"
         }
         _ => "check that pods-api runs, and that this directory is mounted",
     }

@@ -50,8 +50,8 @@ impl Writer {
 
     /// Adds a namespace, or replaces the one that has the same name. Start with [`ObjectMetadata::default`].
     ///
-    /// If the replaced one has another UID, its pods keep it in [`Cache::namespace_of`], except for running
-    /// static pods.
+    /// If the replaced one has another UID, its deleted and terminating pods keep it in
+    /// [`Cache::namespace_of`]. Running static pods get the new one, and other pods have none.
     pub fn put_namespace(&self, namespace: ObjectMetadata) {
         self.0.state.update_metadata(|metadata, pods| metadata.put(ObjectKind::Namespace, namespace, pods));
     }

@@ -50,7 +50,7 @@ impl Cache {
     ///
     /// A namespace can be deleted and created again, for another tenant. An old pod then gives the old
     /// namespace or an error, but never the new one. A running static pod has the namespace that has its name
-    /// now.
+    /// now, and so can a pod whose namespace was removed by force.
     ///
     /// # Errors
     ///

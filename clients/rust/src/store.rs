@@ -21,6 +21,18 @@ pub(crate) struct Retention {
     pub(crate) pods: usize,
 }
 
+impl Retention {
+    /// Collects the deleted pods of a sync, which come with the oldest first. Applies the limits at once,
+    /// because the server can have far more.
+    pub(crate) fn collect(self, deleted: &mut VecDeque<DeletedPod>, pod: Arc<Pod>, age: Duration) {
+        let deleted_at = crate::entry::now().checked_sub(age).filter(|_| age <= self.time);
+        deleted.extend(deleted_at.map(|deleted_at| (pod, deleted_at)));
+        if deleted.len() > self.pods {
+            deleted.pop_front();
+        }
+    }
+}
+
 impl Default for Retention {
     fn default() -> Self {
         // The kubelet keeps the logs of a deleted pod for up to a minute.

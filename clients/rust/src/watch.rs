@@ -1,5 +1,6 @@
 //! Follows the server with one call of `WatchPods` after the other.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ pub struct Watch {
     /// What the access rule hides in the current sync. `None` if the owner does not need to know.
     hidden: Option<HiddenFields>,
     /// The deleted pods of the current sync. `None` if the owner does not want them.
-    deleted: Option<Vec<DeletedPod>>,
+    deleted: Option<VecDeque<DeletedPod>>,
 }
 
 #[derive(Debug)]
@@ -120,11 +121,11 @@ impl Watch {
     pub(crate) fn with_deleted_pods(self) -> Self {
         let retention = self.options.retention;
         let keeps_deleted = retention.pods > 0 && !retention.time.is_zero();
-        Self { deleted: keeps_deleted.then(Vec::new), ..self }
+        Self { deleted: keeps_deleted.then(VecDeque::new), ..self }
     }
 
     pub(crate) fn take_deleted_pods(&mut self) -> Vec<DeletedPod> {
-        self.deleted.as_mut().map(std::mem::take).unwrap_or_default()
+        self.deleted.as_mut().map(std::mem::take).unwrap_or_default().into()
     }
 
     /// Sets whether the watch asks for the missed changes after an error, instead of a sync. The default is
@@ -255,7 +256,7 @@ impl Watch {
             && call.of_kubelet.is_none()
             && let Some(deleted) = &mut self.deleted
         {
-            deleted.extend(crate::entry::now().checked_sub(age).map(|deleted_at| (pod, deleted_at)));
+            self.options.retention.collect(deleted, pod, age);
             return Ok(None);
         }
         if kind == EventType::Added && !is_static(&pod) {

@@ -16,7 +16,7 @@ pub(crate) struct PodNamespaces(HashMap<Box<str>, PodNamespace>);
 /// It stays as long as the server or the cache has its pod. Either can have it first, and last.
 #[derive(Debug)]
 pub(super) struct PodNamespace {
-    /// `None` if the server has said that it is not known.
+    /// `None` if it cannot be known.
     pub(super) object: Option<Arc<ObjectMetadata>>,
     is_at_server: bool,
 }
@@ -39,10 +39,14 @@ impl PodNamespaces {
 
     /// Gives a pod the namespace that has its name, unless it has one and is no static pod.
     pub(super) fn assign(&mut self, pod: &Pod, namespace: &Arc<ObjectMetadata>) {
-        if !self.0.contains_key(pod.uid()) || is_static(pod) {
+        let Some(own) = self.0.get_mut(pod.uid()).filter(|_| !is_static(pod)) else {
             let object = Some(namespace.clone());
             self.0.insert(pod.uid().into(), PodNamespace { object, is_at_server: false });
-        }
+            return;
+        };
+        // A pod does not outlive its namespace, so this one may have come before the news of the next.
+        let terminates = pod.metadata.as_ref().is_some_and(|metadata| metadata.deletion_timestamp.is_some());
+        own.object.take_if(|own| own.uid != namespace.uid && !terminates);
     }
 
     /// Gives the pods of a namespace its new state.

@@ -250,14 +250,18 @@ impl MetadataStore {
 
     /// Notes a pod that is new or has changed.
     pub(crate) fn note_pod(&mut self, pod: &Pod) {
-        // An outdated namespace can be an earlier one of the same name.
-        if !self.are_told_by_server && matches!(self.of_namespaces.state, KindState::Current) {
+        if self.assigns_by_name() {
             self.assign_by_name(pod);
         }
     }
 
+    /// An outdated namespace can be an earlier one of the same name.
+    fn assigns_by_name(&self) -> bool {
+        !self.are_told_by_server && matches!(self.of_namespaces.state, KindState::Current)
+    }
+
     fn assign_all_by_name(&mut self, pods: &CachedPods) {
-        if self.are_told_by_server {
+        if !self.assigns_by_name() {
             return;
         }
         for entry in pods.values().filter(|entry| !entry.is_deleted()) {

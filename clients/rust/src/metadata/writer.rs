@@ -96,9 +96,11 @@ impl CallReader {
                 }
                 if kind == ObjectKind::Namespace {
                     metadata.set_cluster_uid(&status.cluster_uid);
-                    metadata.set_told_by_server(status.has_pods, pods);
                 }
                 metadata.set_state(kind, state_of(&status));
+                if kind == ObjectKind::Namespace {
+                    metadata.set_told_by_server(status.has_pods, pods);
+                }
             }
             (Type::Unspecified | Type::Updated | Type::Removed, ..) => {}
         }

@@ -218,3 +218,15 @@ fn status_shows_the_runs_of_its_two_ids() {
         ["", "", ""]
     );
 }
+
+#[test]
+fn sync_holds_no_more_deleted_pods_than_the_cache_keeps() {
+    let retention = Retention { time: Duration::from_secs(4), pods: 2 };
+    let mut deleted = VecDeque::new();
+    for (seconds_ago, held) in [(5, 0), (3, 1), (2, 2), (1, 2)] {
+        let pod = Arc::new(Pod::default());
+        retention.collect(&mut deleted, pod.clone(), Duration::from_secs(seconds_ago));
+        assert_eq!(deleted.len(), held);
+        assert!(deleted.back().is_none_or(|(last, _)| Arc::ptr_eq(last, &pod)));
+    }
+}

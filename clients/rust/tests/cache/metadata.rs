@@ -6,7 +6,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use pods_api_client::fake::{self, PodBuilder};
-use pods_api_client::{Cache, Error, MetadataChange, MetadataChanges, ObjectMetadata, Status};
+use pods_api_client::{Cache, Error, MetadataChange, MetadataChanges, ObjectMetadata, PodExt as _, Status};
 use pods_api_proto::podsapi::v1::ObjectKind::{self, Namespace, Node};
 use pods_api_proto::podsapi::v1::kind_status::State;
 use pods_api_proto::podsapi::v1::metadata_event::Type;
@@ -165,6 +165,7 @@ fn fake_cache_never_waits_and_knows_the_namespaces_of_its_pods() {
     assert!(pin!(changes.recv()).poll(context).is_ready());
     for tenant in ["first", "second"] {
         writer.put_namespace(ObjectMetadata { uid: tenant.into(), ..object("shop", tenant) });
+        writer.delete(old.uid());
     }
     writer.put(new.clone());
     assert_eq!([old, new].map(|pod| cache.namespace_of(&pod).unwrap().uid.clone()), ["first", "second"]);
