@@ -24,12 +24,7 @@ impl Denial {
         let reason = match self {
             Self::NoRule => {
                 let subject = Policy::narrowest_subject(peer, pods);
-                let advice = match policy.chart_value_for(&subject) {
-                    Some(value) => format!(", by upgrading the chart with --set {value}"),
-                    None if subject == Subject::Uid(0) => String::new(),
-                    // The first --allow replaces the default rules.
-                    None => ", and keep uid=0 for root".to_owned(),
-                };
+                let advice = how_to_admit(policy, &subject);
                 format!("no --allow rule matches this caller; add the rule {subject} to allow it{advice}")
             }
             // A TCP connection without a token.
@@ -67,5 +62,39 @@ impl Denial {
             ),
         };
         Refusal::Forbidden(format!("{reason} (seen as: {peer})"))
+    }
+}
+
+/// Returns the end of the sentence that names the rule for a subject.
+fn how_to_admit(policy: &Policy, subject: &Subject) -> String {
+    let advice = match policy.chart_value_for(subject) {
+        Some(value) => format!(", with helm upgrade --reset-then-reuse-values --set {value}"),
+        None if *subject == Subject::Uid(0) => String::new(),
+        // The first --allow replaces the default rules.
+        None => ", and keep uid=0 for root".to_owned(),
+    };
+    match subject {
+        Subject::ServiceAccount { name, .. } if &**name == "default" => {
+            format!("{advice}; other pods share that service account, so better give this one its own")
+        }
+        _ => advice,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_keeps_the_other_values_and_warns_of_the_default_account() {
+        let policy = Policy::new(Vec::new()).set_by_chart(Some("access.accounts".to_owned()));
+        let advice = |name: &str| {
+            how_to_admit(&policy, &Subject::ServiceAccount { namespace: "shop".into(), name: name.into() })
+        };
+        assert_eq!(
+            advice("agent"),
+            ", with helm upgrade --reset-then-reuse-values --set access.accounts.shop_agent.serviceAccount=shop/agent"
+        );
+        assert!(advice("default").ends_with("give this one its own"));
     }
 }

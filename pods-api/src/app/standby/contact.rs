@@ -89,7 +89,9 @@ fn problem_of(error: &ApiServerError) -> Option<String> {
         ApiServerError::Forbidden { .. } => "check the ClusterRole pods-api-standby",
         _ => "check the chart's apiServer.host, and the standby's service account",
     };
-    Some(format!("cannot list pods at the API server: {reason}; {advice}"))
+    // An API server denies everything until it has read its roles.
+    let condition = if error.code() == Some(403) { "unless it is starting, " } else { "" };
+    Some(format!("cannot list pods at the API server: {reason}; {condition}{advice}"))
 }
 
 async fn ask(connect: Connect<Client>, identity: Identity, target: String) -> Result<(), ApiServerError> {

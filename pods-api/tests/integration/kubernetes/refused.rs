@@ -166,7 +166,7 @@ fn missing_right_to_review_tokens_is_reported_before_a_token_needs_it() {
     tls.server.stop();
     tls.api_server.as_ref().unwrap().grant_rights(false);
     tls.server.restart();
-    logged(&tls.server, &["WARN", "may not create TokenReviews", "deploy/kubernetes/access.yaml"]);
+    logged(&tls.server, &["WARN", "may not create TokenReviews", "grant it the verb create"]);
     let report = eventually("doctor to name the right", TIMEOUT, || {
         let report = String::from_utf8(doctor(&tls.server).stdout).unwrap();
         // The socket answers a moment before the port.
