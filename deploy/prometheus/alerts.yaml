@@ -75,7 +75,7 @@ groups:
         annotations:
           summary: A rollout of pods-api is stalled
           description: >-
-            The new servers do not become ready, or crash. pods-api doctor names their pods. Roll back soon: a node that
+            The new servers do not become ready, or crash. kubectl get pods shows which. Roll back soon: a node that
             reboots loses its old pods, and with a broken image its moved agents then have no Kubernetes API.
       - alert: PodsApiClientRefused
         expr: increase(pods_api_requests_rejected_total{job="pods-api", reason!~"rate_limit|certificate|token"}[10m]) > 0
