@@ -44,7 +44,7 @@ access:
   # The ID of a group whose members can connect.
   socketGroup: null
 
-# With true, the DaemonSets use the narrow service accounts, whose tokens read only the pods of their own node. With false,
+# With true, the DaemonSets use the narrow service accounts, whose tokens read no other node's pods. With false,
 # they use the wide ones, whose tokens read all pods (docs/security.md). The default is true on Kubernetes 1.36 and later,
 # unless extraArgs or extraEnv names a kubeconfig. Without a cluster, as with `helm template`, it is false.
 impersonateNode: null
