@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::page_splitter::PageSplitter;
-use super::request::{ACCEPT_PODS, RESPONSE_TIMEOUT, ResponseBody};
+use super::request::{ACCEPT_JSON, ACCEPT_PROTOBUF, RESPONSE_TIMEOUT, ResponseBody};
 use super::response::{ListPage, read_event, read_page};
 use super::{
     ApiServerError, Backoff, EventSplitter, Identity, MalformedResponse, MediaType, Requests,
@@ -281,11 +281,12 @@ impl<T: Object> Collection<T> {
         };
         let target = format!("/api/v1/{}?{selector}{query}", self.resource.as_str());
         let action = format!("{verb} {}", self.resource.as_str());
-        if is_of_pods {
-            return api.get(&self.identity, &target, ACCEPT_PODS, &action).await;
+        match self.resource {
+            Resource::Pods => api.get(&self.identity, &target, ACCEPT_PROTOBUF, &action).await,
+            Resource::Nodes => api.get_objects(&self.identity, &target, ACCEPT_JSON, &action).await,
+            // Each node lists all namespaces of the cluster, but only its own pods.
+            Resource::Namespaces => api.get_objects(&self.identity, &target, ACCEPT_PROTOBUF, &action).await,
         }
-        // Each node lists all namespaces of the cluster, but only its own pods.
-        api.get_objects(&self.identity, &target, &action).await
     }
 }
 

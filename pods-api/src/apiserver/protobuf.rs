@@ -1,4 +1,4 @@
-//! Decodes the protobuf messages of the API server: the envelope of each object, watch events, `PodList` and
+//! Decodes the protobuf messages of the API server: the envelope of each object, watch events, lists and
 //! `Status`. The schemas are `pkg/runtime/generated.proto` and `pkg/apis/meta/v1/generated.proto` of
 //! apimachinery. No I/O.
 //!
@@ -32,7 +32,7 @@ pub(super) fn read_object(object: &Bytes) -> Result<Bytes, MalformedResponse> {
     Ok(object.slice_ref(last_bytes(unknown, 2)?))
 }
 
-/// Reads a list of pods `{metadata = 1 {resourceVersion = 2, continue = 3}, items = 2}`.
+/// Reads a list `{metadata = 1 {resourceVersion = 2, continue = 3}, items = 2}`.
 pub(super) fn read_page(body: &Bytes) -> Result<ListPage, MalformedResponse> {
     let list = read_object(body)?;
     let mut page = ListPage::default();

@@ -23,9 +23,9 @@ use super::credentials::{CredentialsUnavailable, KeepsConnection, RejectedCreden
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
 use super::{ApiServerError, ConnectError, Health, Identity, Verdict, retry_after};
 
-/// The `Accept` header for pods. Some servers and proxies only support JSON.
-pub(super) const ACCEPT_PODS: &str = "application/vnd.kubernetes.protobuf,application/json;q=0.9";
-const ACCEPT_JSON: &str = "application/json";
+/// Some servers and proxies only support JSON.
+pub(super) const ACCEPT_PROTOBUF: &str = "application/vnd.kubernetes.protobuf,application/json;q=0.9";
+pub(super) const ACCEPT_JSON: &str = "application/json";
 
 /// The longest body of an error response. The API server sends less than 1 kB.
 const MAX_ERROR_BYTES: usize = 64 << 10;
@@ -111,15 +111,16 @@ impl Requests {
         self.open(identity, Request::get(target).header(ACCEPT, accept), action).await
     }
 
-    /// Like [`Requests::get`], for a list or a watch of the Node or of namespaces in JSON. The API
-    /// server compresses a list from 128 KiB on, and since Kubernetes 1.37 a streaming list.
+    /// Like [`Requests::get`], for a list or a watch of the Node or of namespaces. The API server
+    /// compresses a list from 128 KiB on, and since Kubernetes 1.37 a streaming list.
     pub(super) async fn get_objects(
         &self,
         identity: &Identity,
         target: &str,
+        accept: &'static str,
         action: &str,
     ) -> Result<ResponseBody, ApiServerError> {
-        let request = Request::get(target).header(ACCEPT, ACCEPT_JSON).header(ACCEPT_ENCODING, "gzip");
+        let request = Request::get(target).header(ACCEPT, accept).header(ACCEPT_ENCODING, "gzip");
         self.open(identity, request.extension(KeepsConnection), action).await
     }
 

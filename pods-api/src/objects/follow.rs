@@ -16,10 +16,11 @@ use tokio::time::timeout;
 
 use super::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, by_name, cluster_uid};
 use super::object::ClusterObject;
+use super::protobuf::read_namespace;
 use super::{ObjectCache, ObjectKind};
 use crate::apiserver::{
     ApiServerError, Collection, Event, Health, HealthMonitor, IMPERSONATION_ADVICE, Identity,
-    MalformedResponse, Object, Reflector, Requests, Resource, ResourceVersion, RestartReason,
+    MalformedResponse, MediaType, Object, Reflector, Requests, Resource, ResourceVersion, RestartReason,
 };
 use crate::pod::{ArcCell, ClusterFacts, PodFeed, Revision, Snapshot};
 use crate::util::memory::ListLimit;
@@ -206,7 +207,13 @@ impl ObjectCache {
             list_limit,
             selected,
             // An unchanged object shares its memory with the cached one.
-            decode: Box::new(move |_, text: &Bytes| decode(text, &cached.borrow().objects).map(Some)),
+            decode: Box::new(move |media_type, object: &Bytes| {
+                let known = &cached.borrow().objects;
+                match media_type {
+                    MediaType::Json => decode(object, known).map(Some),
+                    MediaType::Protobuf => share(read_namespace(object), known).map(Some),
+                }
+            }),
             compact: Box::new(std::convert::identity),
         }
     }
@@ -279,8 +286,11 @@ impl Object for Arc<ClusterObject> {
 
 /// Reads an object. Shares it if it is `known` and unchanged, so that a list needs little more memory.
 pub(crate) fn decode(text: &[u8], known: &ObjectsByName) -> Result<Arc<ClusterObject>, MalformedResponse> {
-    let new = ClusterObject::read(serde_json::from_slice(text)?)
-        .ok_or_else(|| MalformedResponse::new("an invalid object"))?;
+    share(ClusterObject::read(serde_json::from_slice(text)?), known)
+}
+
+fn share(new: Option<ClusterObject>, known: &ObjectsByName) -> Result<Arc<ClusterObject>, MalformedResponse> {
+    let new = new.ok_or_else(|| MalformedResponse::new("an invalid object"))?;
     match known.get(&new.name) {
         Some(same) if **same == new => Ok(same.clone()),
         _ => Ok(Arc::new(new)),

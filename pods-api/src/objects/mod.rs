@@ -7,6 +7,7 @@
 mod cached;
 mod follow;
 mod object;
+mod protobuf;
 mod saved;
 #[cfg(test)]
 mod tests;

@@ -63,7 +63,7 @@ impl ClusterObject {
     ///
     /// Stores the metadata and the other members as two JSON texts, from which responses are joined.
     pub(crate) fn read(mut object: Map<String, Value>) -> Option<Self> {
-        let Value::Object(metadata) = object.shift_remove("metadata")? else { return None };
+        let metadata = object.shift_remove("metadata")?;
         let labels = match metadata.get("labels") {
             None | Some(Value::Null) => BTreeMap::new(),
             Some(labels) => BTreeMap::<&str, &str>::deserialize(labels).ok()?,
@@ -76,15 +76,22 @@ impl ClusterObject {
         let rest =
             if object.is_empty() { "}".to_owned() } else { json_text(&object.into()).replacen('{', ",", 1) };
 
-        // Each text is copied, because a copy has its exact size. A text that shrinks in place leaves a hole
-        // in the heap.
-        Some(Self {
-            name: metadata.get("name")?.as_str()?.into(),
-            version: metadata.get("resourceVersion")?.as_str()?.parse().ok()?,
-            labels: RawValue::to_owned(&to_raw_value(&labels).ok()?),
-            metadata: json_text(&metadata.into()).as_str().into(),
-            rest: rest.as_str().into(),
-        })
+        let name = metadata.get("name")?.as_str()?;
+        let version = metadata.get("resourceVersion")?.as_str()?.parse().ok()?;
+        Self::new(name, version, &labels, &json_text(&metadata), &rest)
+    }
+
+    /// Copies each text, because a copy has its exact size. A text that shrinks in place leaves a hole in the
+    /// heap.
+    pub(super) fn new(
+        name: &str,
+        version: u64,
+        labels: &BTreeMap<&str, &str>,
+        metadata: &str,
+        rest: &str,
+    ) -> Option<Self> {
+        let labels = RawValue::to_owned(&to_raw_value(labels).ok()?);
+        Some(Self { name: name.into(), version, labels, metadata: metadata.into(), rest: rest.into() })
     }
 
     /// Whether the object has the labels that a selector asks for.

@@ -55,7 +55,7 @@ pub use tree::{TreeNode, Value};
 pub(crate) use unknown_fields::unknown_fields;
 pub(crate) use varint::DecodeError;
 pub use view::PodView;
-pub(crate) use view::{container_statuses, without_scheme};
+pub(crate) use view::{container_statuses, read_time, without_scheme};
 pub use yaml_parse::parse_yaml;
 pub(crate) use yaml_parse::{YamlEvents, decode_yaml_text, repair_yaml};
 pub use yaml_write::json_to_yaml;

@@ -229,7 +229,7 @@ pub(crate) fn read_entry(entry: &[u8]) -> Result<(Cow<'_, str>, Cow<'_, str>), D
 }
 
 /// Reads the seconds of a Time. An empty message is a time that is not set.
-pub(super) fn read_time(time: &[u8]) -> Result<Option<i64>, DecodeError> {
+pub(crate) fn read_time(time: &[u8]) -> Result<Option<i64>, DecodeError> {
     let mut seconds = (!time.is_empty()).then_some(0);
     for field in Fields::new(time) {
         let field = field?;
