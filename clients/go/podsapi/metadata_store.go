@@ -167,6 +167,11 @@ func (s *objectStore) retryDenied() {
 }
 
 func (s *objectStore) put(kind int, object *Object) {
+	s.store(kind, object)
+	s.updateForPods(kind)
+}
+
+func (s *objectStore) store(kind int, object *Object) {
 	if kind == kindNode {
 		s.isNodeRemoved = false
 		if !object.equal(s.node) {
@@ -178,7 +183,6 @@ func (s *objectStore) put(kind int, object *Object) {
 	delete(s.removed, object.Name)
 	if !object.equal(s.namespaces[object.Name]) {
 		s.namespaces[object.Name] = object
-		s.updateForPods(object)
 		s.notify()
 	}
 }
@@ -214,8 +218,9 @@ func (s *objectStore) replace(kind int, listed map[string]*Object) {
 		}
 	}
 	for _, object := range listed {
-		s.put(kind, object)
+		s.store(kind, object)
 	}
+	s.updateForPods(kind)
 }
 
 func (s *objectStore) setClusterUID(uid types.UID) {

@@ -56,11 +56,17 @@ func (s *objectStore) tell(pods []types.UID, namespace *Object) {
 	}
 }
 
-// updateForPods gives the pods of a namespace its new state.
-func (s *objectStore) updateForPods(namespace *Object) {
+// updateForPods gives each pod the new state of its namespace, after objects of this kind were stored.
+func (s *objectStore) updateForPods(kind int) {
+	if kind != kindNamespace {
+		return
+	}
 	for pod, own := range s.ofPods {
-		if own.object != nil && own.object.UID == namespace.UID && own.object.Name == namespace.Name {
-			s.ofPods[pod] = podNamespace{object: namespace, isAtServer: own.isAtServer}
+		if own.object == nil {
+			continue
+		}
+		if named := s.namespaces[own.object.Name]; named != nil && named != own.object && named.UID == own.object.UID {
+			s.ofPods[pod] = podNamespace{object: named, isAtServer: own.isAtServer}
 		}
 	}
 }
