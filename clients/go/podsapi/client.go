@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -26,37 +27,33 @@ var (
 // A Client calls pods-api. It is safe for concurrent use. It connects when needed, and repeats only a lookup that was
 // waiting, or that the rate limit has rejected.
 type Client struct {
-	mask        string
-	sockets     *sockets
-	connections map[string]*connection
+	mask    string
+	sockets *sockets
+	// Each is created at its first use, because a cache of containers may never need its client.
+	connections map[string]func() (*connection, error)
 	pacer       pacer
 }
 
 // NewClient creates a client. The server need not run yet.
 func NewClient(options Options) (*Client, error) {
-	c := &Client{mask: options.mask(), sockets: options.sockets(), connections: map[string]*connection{}}
+	c := &Client{mask: options.mask(), sockets: options.sockets(), connections: map[string]func() (*connection, error){}}
 	c.pacer.line = make(chan struct{}, 1)
 	// By default, gRPC would repeat an old error for up to two minutes after the server is back.
 	delays := backoff.DefaultConfig
 	delays.BaseDelay, delays.MaxDelay = firstRetry, time.Second
 	reconnect := grpc.WithConnectParams(grpc.ConnectParams{Backoff: delays, MinConnectTimeout: pingTimeout})
 	for _, socket := range []string{c.sockets.preferred, c.sockets.fallback} {
-		if c.connections[socket] != nil {
-			continue
-		}
-		connection, err := newConnection(socket, reconnect)
-		if err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
-		c.connections[socket] = connection
+		c.connections[socket] = sync.OnceValues(func() (*connection, error) { return newConnection(socket, reconnect) })
 	}
 	return c, nil
 }
 
 // Close ends the client's calls and closes its connection.
 func (c *Client) Close() (err error) {
-	for _, connection := range c.connections {
-		err = errors.Join(err, connection.Close())
+	for _, get := range c.connections {
+		if connection, failure := get(); failure == nil {
+			err = errors.Join(err, connection.Close())
+		}
 	}
 	return err
 }
@@ -172,7 +169,10 @@ func (c *Client) WhoAmI(ctx context.Context) (Identity, error) {
 
 func (c *Client) call(ctx context.Context, method, request string, response fields) error {
 	socket := c.sockets.choose()
-	connection := c.connections[socket]
+	connection, err := c.connections[socket]()
+	if err != nil {
+		return err
+	}
 	var encoded []byte
 	switch err := connection.Invoke(ctx, "/podsapi.v1.Node/"+method, []byte(request), &encoded); status.Code(err) {
 	case codes.OK:
