@@ -27,7 +27,11 @@ fn production_files(directory: &Path) -> Vec<PathBuf> {
         if name == "tests" || name == "testing" {
             continue;
         }
-        if path.is_dir() { files.extend(production_files(&path)) } else { files.push(path) }
+        if path.is_dir() {
+            files.extend(production_files(&path));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            files.push(path);
+        }
     }
     files
 }
