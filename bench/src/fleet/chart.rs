@@ -122,7 +122,8 @@ async fn gets(node: &TestNode, setup: &ExperimentSetup, duration: Duration) -> a
 fn process(node: &TestNode, command: &str) -> anyhow::Result<u32> {
     let wanted = format!("{PROGRAM}\0{command}\0");
     let mut pids = node.processes().into_iter().map(|pid| pid.as_raw_pid().unsigned_abs());
-    pids.find(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line == wanted))
+    let is_wanted = |line: String| line.starts_with(&wanted);
+    pids.find(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(is_wanted))
         .with_context(|| format!("pods-api {command} does not run"))
 }
 
