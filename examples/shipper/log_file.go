@@ -13,11 +13,20 @@ import (
 // A longer line is printed in parts.
 const maxLineBytes = 1 << 20
 
+// How long the start of a line waits for its rest. If a container ends without a newline, the runtime writes no rest.
+const maxPartialWait = 3 * time.Second
+
 // A logLine is a line that a container has written.
 type logLine struct {
 	path, stream, text string
 	// A record with the zero time is printed without one.
 	time time.Time
+}
+
+// A partialLine is the start of a line. It has the time of its last entry.
+type partialLine struct {
+	logLine
+	readAt time.Time
 }
 
 // A logFile is one file of a log, in the format of the Container Runtime Interface (CRI).
@@ -29,7 +38,7 @@ type logFile struct {
 	// What has been read of the last entry.
 	entry string
 	// The start of a long line, by its stream. All files of a log share this.
-	partial map[string]string
+	partial map[string]partialLine
 	// Set at the first entry that cannot be parsed.
 	formatError error
 }
@@ -59,20 +68,23 @@ func (f *logFile) read(reader *bufio.Reader, emit func(logLine)) error {
 			continue
 		}
 
-		line := logLine{path: f.path, stream: parts[1], text: f.partial[parts[1]] + parts[3]}
+		line := logLine{path: f.path, stream: parts[1], text: f.partial[parts[1]].text + parts[3]}
+		line.time, _ = time.Parse(time.RFC3339Nano, parts[0])
 		if parts[2] == "P" && len(line.text) < maxLineBytes {
-			f.partial[line.stream] = line.text
+			f.partial[line.stream] = partialLine{line, time.Now()}
 			continue
 		}
 		delete(f.partial, line.stream)
-		line.time, _ = time.Parse(time.RFC3339Nano, parts[0])
 		emit(line)
 	}
 }
 
-// flush emits the last lines of a container that has not ended them.
-func (f *logFile) flush(emit func(logLine)) {
-	for stream, text := range f.partial {
-		emit(logLine{path: f.path, stream: stream, text: text})
+// flush emits the partial lines whose last entries were read at this time or earlier.
+func (f *logFile) flush(readUntil time.Time, emit func(logLine)) {
+	for stream, line := range f.partial {
+		if !line.readAt.After(readUntil) {
+			delete(f.partial, stream)
+			emit(line.logLine)
+		}
 	}
 }

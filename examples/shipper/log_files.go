@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // The kubelet rotates a log by adding the time to its name. It compresses that file at the next rotation.
@@ -45,8 +46,13 @@ func newLogFiles(include, exclude string, emit func(logLine)) *logFiles {
 func (l *logFiles) poll() (newProblems []string) {
 	known := l.problems
 	l.problems = map[string]bool{}
+	// A slow poll must not end the wait of a line whose rest it has not looked for yet.
+	overdue := time.Now().Add(-maxPartialWait)
 	l.openNewFiles()
 	l.readFiles()
+	for _, file := range l.files {
+		file.flush(overdue, l.emit)
+	}
 	for problem := range l.problems {
 		if !known[problem] {
 			newProblems = append(newProblems, problem)
@@ -125,7 +131,7 @@ func (l *logFiles) open(name, path string) error {
 		return errors.Join(err, file.Close())
 	}
 
-	next := &logFile{File: file, inode: inodeOf(info), path: path, partial: map[string]string{}}
+	next := &logFile{File: file, inode: inodeOf(info), path: path, partial: map[string]partialLine{}}
 	if earlier := l.fileOf(path); earlier != nil {
 		next.partial = earlier.partial
 	}
@@ -154,7 +160,7 @@ func (l *logFiles) readFiles() {
 		l.files = slices.DeleteFunc(l.files, func(other *logFile) bool { return other == file })
 		delete(l.isOpen, file.inode)
 		if l.fileOf(file.path) == nil {
-			file.flush(l.emit)
+			file.flush(time.Now(), l.emit)
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // A follower follows the logs of an empty working directory.
@@ -51,36 +53,65 @@ func (f *follower) expectProblem(want string) {
 }
 
 func TestLongLinesAreJoined(t *testing.T) {
-	f := follow(t, "*.log")
-	f.write("own.log", "T stdout F own\n")
-	f.write("0.log", "T stdout P a \nT stderr F b\nT stdout F c")
-	f.expectLines("0.log b")
-	f.write("0.log", "d\nT stdout F \nT stdout P last\n")
-	f.expectLines("0.log a cd", "0.log ")
-	f.check(os.Remove("0.log"))
-	f.expectLines("0.log last")
+	synctest.Test(t, func(t *testing.T) {
+		f := follow(t, "*.log")
+		f.write("own.log", "T stdout F own\n")
+		f.write("0.log", "T stdout P a \nT stderr F b\nT stdout F c")
+		f.expectLines("0.log b")
+		f.write("0.log", "d\nT stdout F \nT stdout P last\n")
+		f.expectLines("0.log a cd", "0.log ")
+		f.check(os.Remove("0.log"))
+		f.expectLines("0.log last")
+	})
+}
+
+func TestLastLineWithoutANewlineIsEmittedOnceWithItsOwnTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := follow(t, "*.log")
+		var written time.Time
+		emit := f.logs.emit
+		f.logs.emit = func(line logLine) {
+			written = line.time
+			emit(line)
+		}
+		for _, entry := range []string{"1999-01-01T00:00:01Z stdout P a\n", "1999-01-01T00:00:02Z stdout P b\n"} {
+			f.write("0.log", entry)
+			f.expectLines()
+			time.Sleep(maxPartialWait - 1)
+			f.expectLines()
+		}
+		time.Sleep(1)
+		f.expectLines("0.log ab")
+		if got := written.Format(time.RFC3339); got != "1999-01-01T00:00:02Z" {
+			t.Errorf("the line has the time %s", got)
+		}
+		f.check(os.Remove("0.log"))
+		f.expectLines()
+	})
 }
 
 func TestRotationLosesNoLine(t *testing.T) {
-	const rotated = "0.log.20270105-131800"
-	f := follow(t, "*.log")
-	f.write("0.log", "T stdout F a\n")
-	f.expectLines("0.log a")
-	f.check(os.Rename("0.log", rotated))
-	f.expectLines()
-	f.write(rotated, "T stdout F b\n")
-	f.write("0.log", "")
-	f.expectLines("0.log b")
-	f.write(rotated, "T stdout P c\n")
-	f.write("0.log", "T stdout F d\n")
-	f.expectLines("0.log cd")
+	synctest.Test(t, func(t *testing.T) {
+		const rotated = "0.log.20270105-131800"
+		f := follow(t, "*.log")
+		f.write("0.log", "T stdout F a\n")
+		f.expectLines("0.log a")
+		f.check(os.Rename("0.log", rotated))
+		f.expectLines()
+		f.write(rotated, "T stdout F b\n")
+		f.write("0.log", "")
+		f.expectLines("0.log b")
+		f.write(rotated, "T stdout P c\n")
+		f.write("0.log", "T stdout F d\n")
+		f.expectLines("0.log cd")
 
-	f.write(rotated+".gz", "compressed\n")
-	f.check(os.Remove(rotated))
-	f.expectLines()
-	if len(f.logs.files) != 1 || len(f.logs.isOpen) != 1 {
-		t.Error("the removed file is still open")
-	}
+		f.write(rotated+".gz", "compressed\n")
+		f.check(os.Remove(rotated))
+		f.expectLines()
+		if len(f.logs.files) != 1 || len(f.logs.isOpen) != 1 {
+			t.Error("the removed file is still open")
+		}
+	})
 }
 
 func TestFileThatIsRotatedBetweenTwoPollsIsReadFirst(t *testing.T) {
