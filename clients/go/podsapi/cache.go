@@ -22,6 +22,9 @@ import (
 //
 // The methods that find one object allocate nothing. They also find deleted pods, by default for two minutes: see
 // [Options.KeepDeleted].
+//
+// Each state of a pod has its own resource version, such as "pods-api-17". Compare versions only for equality, and only
+// within one process. No API server accepts them, so to change a pod, use a patch.
 type Cache struct {
 	// Guards the other fields. The watches write them, and handlers take changes from their queues.
 	mutex  sync.RWMutex
@@ -136,8 +139,9 @@ func (c *Cache) ByContainerID(id string) (Match, bool) {
 	return c.store.byContainerID(withoutScheme(id))
 }
 
-// ByIP finds the pod that has an address, and prefers one that does not terminate. If no pod has it, ByIP finds the last
-// one that has released it within a minute.
+// ByIP finds the pod of a packet, which can be a late one. It prefers the pod that has the address, and of those one that
+// does not terminate. If no pod has it, ByIP finds the last one that has released it within a minute. It also answers while
+// the cache is stale, so to decide who a caller is, use [Cache.OwnerOfIP].
 //
 // It finds nothing if the address does not identify one pod. That is always so for pods on the host's network.
 func (c *Cache) ByIP(ip netip.Addr) (Match, bool) {
@@ -182,7 +186,7 @@ func (c *Cache) follow(ctx context.Context, w *watch) {
 			}
 			synced, deleted, wasRefused = nil, nil, false
 		case event.Type == SyncPod && event.deletion != nil:
-			deleted = c.store.appendDeleted(deleted, &entry{pod: event.Pod, deletion: event.deletion})
+			deleted = c.store.appendDeleted(deleted, &entry{pod: event.Pod, hash: event.hash, deletion: event.deletion})
 		case event.Type == SyncPod:
 			synced = append(synced, &entry{pod: event.Pod, hash: event.hash})
 		case event.Type == SyncDone:
@@ -226,8 +230,11 @@ func (c *Cache) sync(entries []*entry, hidden hiddenFields, logger *slog.Logger)
 func (c *Cache) update(change func(*store)) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
+	state := c.store.objects.kinds[kindNamespace].state
 	change(&c.store)
-	switch next, stillWait := c.store.releaseWaiting(); {
+	c.store.noteNamespaceState(state)
+
+	switch next, stillWait := c.store.releaseOverdue(); {
 	case stillWait && c.waitTimer == nil:
 		c.waitTimer = time.AfterFunc(time.Until(next), func() { c.update(func(*store) {}) })
 	case stillWait:

@@ -18,14 +18,14 @@ import (
 )
 
 var (
-	// ErrNotFound means that no pod has the key of a lookup.
+	// ErrNotFound means that no pod has the key of a lookup, or the address of [Cache.OwnerOfIP].
 	ErrNotFound = errors.New("no such pod")
 	// ErrUnsupported means that the server is the kubelet, and only pods-api has the call.
 	ErrUnsupported = errors.New("the kubelet does not have this call; install pods-api on the node")
 )
 
-// A Client calls pods-api. It is safe for concurrent use. It connects when needed, and repeats only a lookup that was
-// waiting, or that the rate limit has rejected.
+// A Client calls pods-api. It is safe for concurrent use. It connects when needed, and repeats only a lookup that has
+// a wait, or that the rate limit has rejected.
 type Client struct {
 	mask    string
 	sockets *sockets
@@ -86,23 +86,22 @@ func CgroupID(id uint64) Key { return Key{integerField(6, id)} }
 func IP(ip netip.Addr) Key { return Key{textField(7, canonical(ip).String())} }
 
 // Lookup finds a pod, and waits up to wait for it to appear. The server waits for a minute at most. If there is no such
-// pod, the error wraps [ErrNotFound]. If the server is replaced or restarts during the wait, the lookup continues at the
-// next server.
+// pod, the error wraps [ErrNotFound]. Within the same time, the lookup also waits for a server that is starting,
+// restarting or being replaced.
 //
 // At the server's rate limit, the lookups of all goroutines take turns at that rate, if the deadline of ctx allows that.
 // Use a [Cache] for each packet or line of a log.
 func (c *Client) Lookup(ctx context.Context, key Key, wait time.Duration) (Match, error) {
 	end := time.Now().Add(min(wait, time.Minute))
-	for interrupted := false; ; interrupted = true {
+	for {
 		m, err := c.lookupUntil(ctx, key, end)
-		repeat := status.Code(err) == codes.Unavailable
-		if isStarting(err) {
-			repeat = interrupted
-		}
-		if !repeat || time.Until(end) <= 0 {
+		if !c.isServerAway(err) || time.Until(end) <= 0 {
 			return m, err
 		}
 		sleep(ctx, min(2*firstRetry, time.Until(end)))
+		if ctx.Err() != nil {
+			return Match{}, fmt.Errorf("%w: %w", ctx.Err(), err)
+		}
 	}
 }
 
@@ -118,10 +117,13 @@ func (c *Client) lookupUntil(ctx context.Context, key Key, end time.Time) (m Mat
 	return m, err
 }
 
-// isStarting reports whether no server listens yet, or it is not ready. The code FailedPrecondition alone can also mean
-// that several pods have the key.
-func isStarting(err error) bool {
-	return errors.As(err, &dialError{}) || strings.HasPrefix(status.Convert(err).Message(), "Kubelet is initializing")
+// isServerAway reports whether the next server can answer a call that has failed with this error.
+func (c *Client) isServerAway(err error) bool {
+	// A client that has never reached pods-api calls the kubelet while the socket is missing.
+	hasFallenBack := errors.Is(err, ErrUnsupported) && c.sockets.preferred != c.sockets.fallback
+	// The code FailedPrecondition alone can also mean that several pods have the key.
+	isStarting := err != nil && strings.HasPrefix(status.Convert(err).Message(), "Kubelet is initializing")
+	return status.Code(err) == codes.Unavailable || isStarting || hasFallenBack
 }
 
 func (c *Client) lookupOnce(ctx context.Context, key Key, wait time.Duration) (Match, error) {

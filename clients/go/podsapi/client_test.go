@@ -4,11 +4,11 @@ package podsapi
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -102,11 +102,12 @@ func TestWaitingLookupContinuesAtTheNextServer(t *testing.T) {
 	stopped, starting := status.Error(codes.Unavailable, ""), status.Error(codes.FailedPrecondition, "Kubelet is initializing")
 	equal(t, lookup(time.Minute, stopped, starting, nil), codes.OK)
 	equal(t, lookup(time.Minute, stopped, status.Error(codes.FailedPrecondition, "several pods")), codes.FailedPrecondition)
-	equal(t, lookup(time.Minute, starting), codes.FailedPrecondition)
+	equal(t, lookup(time.Minute, starting, nil), codes.OK)
+	equal(t, lookup(0, starting), codes.FailedPrecondition)
 	equal(t, lookup(0, stopped), codes.Unavailable)
 }
 
-func TestOnlyALookupThatHasReachedAServerWaitsForTheNextOne(t *testing.T) {
+func TestLookupWaitsForTheNextServerAfterItsOwnHasStopped(t *testing.T) {
 	called := make(chan struct{})
 	old := serveCalls(t, func([]byte) ([]byte, error) {
 		close(called)
@@ -119,12 +120,27 @@ func TestOnlyALookupThatHasReachedAServerWaitsForTheNextOne(t *testing.T) {
 		old.server.Stop()
 		os.Rename(next.socket, old.socket)
 	}()
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second)
-	defer cancel()
-	for socket, want := range map[string]codes.Code{old.socket: codes.OK, old.socket + "-missing": codes.Unavailable} {
-		client := must(NewClient(Options{Socket: socket}))
-		defer client.Close()
-		_, err := client.Lookup(ctx, UID("a"), time.Minute)
-		equal(t, status.Code(err), want)
+	client := must(NewClient(Options{Socket: old.socket}))
+	defer client.Close()
+	must(client.Lookup(t.Context(), UID("a"), time.Minute))
+}
+
+func TestLookupThatBeginsWithoutAServerWaitsForIt(t *testing.T) {
+	server := serveCalls(t, func([]byte) ([]byte, error) { return nil, nil })
+	socket := server.socket + "-later"
+	client := must(NewClient(Options{Socket: socket}))
+	defer client.Close()
+	for _, wait := range []time.Duration{0, time.Millisecond} {
+		_, err := client.Lookup(t.Context(), UID("a"), wait)
+		equal(t, status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), "check that pods-api runs"), true)
 	}
+
+	// The kubelet's answer shows that the lookup has begun.
+	kubelet := serveCalls(t, func([]byte) ([]byte, error) {
+		os.Rename(server.socket, socket)
+		return nil, status.Error(codes.Unimplemented, "")
+	})
+	client.sockets.fallback = kubelet.socket
+	client.connections[kubelet.socket] = sync.OnceValues(func() (*connection, error) { return newConnection(kubelet.socket) })
+	must(client.Lookup(t.Context(), UID("a"), time.Minute))
 }

@@ -21,8 +21,8 @@ const (
 	kubeletSocket = "/var/lib/kubelet/pods-api/pods-api.sock"
 )
 
-const closedSocketAdvice = "run as root, or admit the agent: in the chart of pods-api with helm upgrade " +
-	"--reset-then-reuse-values --set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and otherwise with --socket-mode and --allow of the server"
+const closedSocketAdvice = "admit the agent: in the chart of pods-api with helm upgrade " +
+	"--reset-then-reuse-values --set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and otherwise with --accounts-dir and --socket-mode 0666 of the server"
 
 // sockets chooses between the socket of pods-api and that of the kubelet.
 type sockets struct {
@@ -98,12 +98,5 @@ func (c *connection) explain(err error) error {
 	if errors.Is(*dialed, os.ErrPermission) {
 		return status.Errorf(codes.PermissionDenied, "%v; %s", *dialed, closedSocketAdvice)
 	}
-	return dialError{status.Newf(codes.Unavailable, "%v; check that pods-api runs, and that this directory is mounted", *dialed)}
+	return status.Errorf(codes.Unavailable, "%v; check that pods-api runs, and that this directory is mounted", *dialed)
 }
-
-// A dialError is the status of a call that has reached no server.
-type dialError struct{ status *status.Status }
-
-func (e dialError) Error() string { return e.status.Err().Error() }
-
-func (e dialError) GRPCStatus() *status.Status { return e.status }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -136,17 +135,4 @@ func TestWorkloadFollowsTheNamesOfControllers(t *testing.T) {
 		kind, name := Workload(pod)
 		equal(t, kind+" "+name, c[2])
 	}
-}
-
-func TestPodWithoutItsSandboxDoesNotCompeteForItsAddress(t *testing.T) {
-	lost, next, ip := podWithUID("lost"), podWithUID("next"), netip.MustParseAddr("10.0.0.7")
-	lost.Status.PodIP, next.Status.PodIP = ip.String(), ip.String()
-	lost.Status.ContainerStatuses = []corev1.ContainerStatus{{ContainerID: "c"}}
-	lost.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReadyToStartContainers, Status: corev1.ConditionFalse}}
-	pods, writer := NewFakeCache(lost)
-	found, _ := pods.ByIP(ip)
-	equal(t, found.AddressReleased, true)
-	writer.Put(next)
-	found, ok := pods.ByIP(ip)
-	equal(t, ok && found.Pod.Name == "next" && !found.AddressReleased, true)
 }

@@ -11,6 +11,8 @@
 //		fmt.Println(found.Pod.Name, found.ContainerName)
 //	}
 //
+// To decide who a caller is by its address, use [Cache.OwnerOfIP], which fails while the cache is stale.
+//
 // A [Client] asks the server what only the server knows, such as the pod of a process. [Watch] has every event, for an
 // agent that must not skip a state. [NewFakeCache] returns a cache that a unit test fills and changes.
 //

@@ -1,10 +1,10 @@
 package podsapi
 
 import (
-	"iter"
-	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -12,6 +12,13 @@ import (
 
 // How many containers an entry remembers after they have left the pod's status.
 const maxFormerContainers = 32
+
+// The number in the last resource version. All caches write it, so that no two states have the same version.
+var lastVersion atomic.Uint64
+
+// nextVersion returns a resource version that is no number. An API server rejects it, whereas it would take a pod without a
+// version for an unconditional update.
+func nextVersion() string { return "pods-api-" + strconv.FormatUint(lastVersion.Add(1), 10) }
 
 // A Match is a pod that was found.
 type Match struct {
@@ -51,13 +58,6 @@ type container struct {
 
 const unknownRun = -1
 
-// lostSandbox reports whether the pod has had a container, and has no sandbox now.
-func (e *entry) lostSandbox() bool {
-	return len(e.containers) > 0 && slices.ContainsFunc(e.pod.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionFalse
-	})
-}
-
 // findContainers notes the containers in the status, and the newest of the former ones.
 func (e *entry) findContainers(former []container) {
 	add := func(id, name string, run int32) {
@@ -91,27 +91,13 @@ func indexOfID(containers []container, id string) int {
 	return slices.IndexFunc(containers, func(c container) bool { return c.id == id })
 }
 
-// addresses returns those that identify the pod. On the host's network, it shares them with the node.
-func (e *entry) addresses() iter.Seq[netip.Addr] {
-	return func(yield func(netip.Addr) bool) {
-		if e.pod.Spec.HostNetwork {
-			return
-		}
-		for _, text := range e.pod.Status.PodIPs {
-			if ip, err := netip.ParseAddr(text.IP); err == nil && !yield(canonical(ip)) {
-				return
-			}
-		}
-	}
-}
-
 // released reports when and whether the pod has given up its addresses. The time is zero if it is unknown.
 func (e *entry) released() (at time.Time, ok bool) {
-	if phase := e.pod.Status.Phase; phase != corev1.PodSucceeded && phase != corev1.PodFailed {
+	if !isFinished(e.pod) {
 		if e.deleted() {
 			return e.deletion.at, true
 		}
-		if e.lostSandbox() {
+		if lacksSandbox(e.pod) {
 			// The time is unknown, so every other pod that had the address comes first.
 			return time.Now().Add(time.Second - retention), true
 		}
@@ -155,5 +141,3 @@ func withoutScheme(id string) string {
 	}
 	return id
 }
-
-func canonical(ip netip.Addr) netip.Addr { return ip.Unmap().WithZone("") }

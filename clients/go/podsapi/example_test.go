@@ -13,7 +13,7 @@ import (
 	"pods-api/clients/go/podsapi"
 )
 
-// An agent starts one cache, and then finds the pod of each packet in memory.
+// An agent starts one cache, and then finds the pod of each caller in memory.
 func ExampleStartCache() {
 	// The cache follows the node until this context ends.
 	pods := podsapi.StartCache(context.Background(), podsapi.Options{Fields: []string{"metadata.labels"}})
@@ -24,10 +24,11 @@ func ExampleStartCache() {
 		log.Fatal(err)
 	}
 
-	found, ok := pods.ByIP(netip.MustParseAddr("10.244.1.7"))
-	if ok && !found.AddressReleased {
-		fmt.Println(found.Pod.Namespace, found.Pod.Name, found.Pod.Labels["app"])
+	pod, err := pods.OwnerOfIP(netip.MustParseAddr("10.244.1.7"))
+	if err != nil {
+		log.Fatal(err)
 	}
+	fmt.Println(pod.Namespace, pod.Name, pod.Labels["app"])
 }
 
 // A handler gets each existing pod as an addition, and then the changes.

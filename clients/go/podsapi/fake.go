@@ -29,16 +29,38 @@ func NewFakeCache(pods ...*corev1.Pod) (*Cache, *FakeWriter) {
 }
 
 // Put adds a copy of a pod, or replaces the pod that has the same UID. The default UID is "NAMESPACE/NAME". As at the API
-// server, the default of status.podIPs is status.podIP.
+// server, the default of status.podIPs is status.podIP. As in every cache, each state gets a resource version of its own.
 func (w *FakeWriter) Put(pod *corev1.Pod) {
 	pod = pod.DeepCopy()
 	pod.UID = cmp.Or(pod.UID, types.UID(pod.Namespace+"/"+pod.Name))
+	pod.ResourceVersion = ""
 	if len(pod.Status.PodIPs) == 0 && pod.Status.PodIP != "" {
 		pod.Status.PodIPs = []corev1.PodIP{{IP: pod.Status.PodIP}}
 	}
 	// No field of a pod can fail to encode.
 	encoded, _ := pod.Marshal()
-	w.cache.update(func(s *store) { s.put(&entry{pod: pod, hash: maphash.Bytes(hashSeed, encoded)}) })
+	w.cache.update(func(s *store) {
+		tellByName(s, pod)
+		s.put(&entry{pod: pod, hash: maphash.Bytes(hashSeed, encoded)})
+		s.serverHasForgotten(pod.UID)
+	})
+}
+
+// tellByName plays a server whose read returns the namespace that has the pod's name now.
+func tellByName(s *store, pod *corev1.Pod) {
+	named := s.objects.atServer(pod.Namespace)
+	if named != nil && s.objects.kinds[kindNamespace].state == stateCurrent {
+		s.tell([]types.UID{pod.UID}, named)
+	}
+}
+
+// tellAllByName is like tellByName, for all pods that are not deleted.
+func tellAllByName(s *store) {
+	for _, pod := range s.pods() {
+		tellByName(s, pod)
+		// No server will say so later.
+		s.serverHasForgotten(pod.UID)
+	}
 }
 
 // Delete deletes a pod. As in every cache, the methods that find one pod still find it for two minutes.
@@ -47,10 +69,15 @@ func (w *FakeWriter) Delete(uid types.UID) { w.cache.update(func(s *store) { s.r
 // SetStale makes the cache stale for this reason, or current again with nil.
 func (w *FakeWriter) SetStale(reason error) { w.cache.setHealth(reason, IsRefusal(reason)) }
 
-// PutNamespace adds a copy of a namespace, or replaces the one that has the same name. If that has another UID, its deleted
-// and terminating pods keep it in [Cache.NamespaceOf]. Running static pods get the new one, and other pods have none.
+// PutNamespace adds a copy of a namespace, or replaces the one that has the same name.
+//
+// In [Cache.NamespaceOf], a pod keeps the first namespace of its name that the cache has together with it, and only a running
+// static pod moves to one with another UID. If a pod gets its namespace here, the handlers get an update of the pod.
 func (w *FakeWriter) PutNamespace(namespace Object) {
-	w.cache.update(func(s *store) { s.putObject(kindNamespace, namespace.clone()) })
+	w.cache.update(func(s *store) {
+		s.objects.put(kindNamespace, namespace.clone())
+		tellAllByName(s)
+	})
 }
 
 // DeleteNamespace deletes a namespace. As in every cache, it stays as long as the cache has one of its pods.
@@ -60,7 +87,7 @@ func (w *FakeWriter) DeleteNamespace(name string) {
 
 // PutNode sets the Node to a copy of this one.
 func (w *FakeWriter) PutNode(node Object) {
-	w.cache.update(func(s *store) { s.putObject(kindNode, node.clone()) })
+	w.cache.update(func(s *store) { s.objects.put(kindNode, node.clone()) })
 }
 
 // SetClusterUID sets the cluster's UID.
@@ -74,6 +101,7 @@ func (w *FakeWriter) SetMetadataStale(reason error) {
 	w.cache.update(func(s *store) {
 		s.objects.setStates(stateAfter(reason), reason)
 		s.objects.firstAnswer.set(nil, false)
+		tellAllByName(s)
 	})
 }
 

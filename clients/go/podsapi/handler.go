@@ -3,6 +3,7 @@ package podsapi
 import (
 	"container/list"
 	"context"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -29,8 +30,12 @@ type Handler struct {
 // A slow handler delays nobody else, and holds at most one change for each pod. So it skips states that are over, and
 // pods that have come and gone in the meantime. [Watch] has every event.
 //
+// Of the changes that wait for a handler, those that release a pod IP come first, in their own order. One change can release
+// an IP and take another, so remove an IP from a table only if that pod still holds it there. See [HeldIPs].
+//
 // With [Options.Namespaces], a handler gets a new pod after its namespace. The pod waits for at most a second, and not while
-// the namespaces are stale. It delays no other pod. If it is deleted meanwhile, the handler gets both events.
+// the namespaces are stale. It delays no other pod. If it is deleted meanwhile, the handler gets both events. If its
+// namespace comes later, the handler gets an update in which only the resource version differs.
 //
 // After a refusal, the cache tries again within 30 seconds. To continue once the agent is admitted, call Handle again
 // after a pause.
@@ -42,7 +47,7 @@ func (c *Cache) Handle(ctx context.Context, handler Handler) error {
 // pods that the cache has now, or else those of its first sync. In onSync, an agent can remove what it has stored about
 // any other pod. While an initial pod waits for its namespace, changes of other pods can come before onSync.
 func (c *Cache) HandleWithSync(ctx context.Context, handler Handler, onSync func()) error {
-	q := &queue{waiting: map[types.UID]*list.Element{}, filled: make(chan struct{}, 1), skipsAdditions: handler.OnAdd == nil}
+	q := &queue{waiting: map[types.UID]place{}, filled: make(chan struct{}, 1), skipsAdditions: handler.OnAdd == nil}
 	c.update(func(s *store) {
 		for _, pod := range s.pods() {
 			if !s.waiting.has(pod.UID) {
@@ -102,10 +107,27 @@ type change struct {
 	endedWait bool
 }
 
-// A queue has the changes that wait for one handler, in the order of each pod's first one. The cache's mutex guards it.
+// releasesAddress reports whether the handler learns from the change that a pod no longer has an address.
+func (c change) releasesAddress() bool {
+	known := c.old
+	if known == nil && c.deleted {
+		known = c.pod
+	}
+	if known == nil || !holdsAddresses(known) {
+		return false
+	}
+	hasReleasedAll := c.deleted || !holdsAddresses(c.pod)
+	return slices.ContainsFunc(known.Status.PodIPs, func(ip corev1.PodIP) bool {
+		return hasReleasedAll || !slices.Contains(c.pod.Status.PodIPs, ip)
+	})
+}
+
+// A queue has the changes that wait for one handler. The cache's mutex guards it.
 type queue struct {
-	changes list.List
-	waiting map[types.UID]*list.Element
+	// The changes that release an address come first, because the next pod can have it already. They are in the order of each
+	// pod's first release, and the others in the order of each pod's first change.
+	releases, others list.List
+	waiting          map[types.UID]place
 	// The watch wakes the handler with this.
 	filled chan struct{}
 	// Whether each addition counts as received at once.
@@ -114,29 +136,37 @@ type queue struct {
 	lastWaitingInitial int
 }
 
+// A place is where a change waits in a queue.
+type place struct {
+	list    *list.List
+	element *list.Element
+}
+
 func (q *queue) push(c change) {
-	element := q.waiting[c.pod.UID]
-	if element == nil {
-		if q.skipsAdditions && c.old == nil && !c.deleted {
-			return
-		}
-		q.waiting[c.pod.UID] = q.changes.PushBack(c)
-		q.wake()
-		return
+	own, isWaiting := q.waiting[c.pod.UID]
+	if isWaiting {
+		earlier := own.element.Value.(change)
+		c.old, c.endedWait = earlier.old, c.endedWait || earlier.endedWait
 	}
-	earlier := element.Value.(change)
-	c.old, c.endedWait = earlier.old, c.endedWait || earlier.endedWait
-	if c.old == nil && c.deleted && !c.endedWait {
-		q.remove(element)
-	} else {
-		element.Value = c
+	switch {
+	case !isWaiting && q.skipsAdditions && c.old == nil && !c.deleted:
+		return
+	case c.old == nil && c.deleted && !c.endedWait:
+		q.remove(c.pod.UID)
+	case own.list != &q.releases && c.releasesAddress():
+		q.remove(c.pod.UID)
+		q.waiting[c.pod.UID] = place{&q.releases, q.releases.PushBack(c)}
+	case isWaiting:
+		own.element.Value = c
+	default:
+		q.waiting[c.pod.UID] = place{&q.others, q.others.PushBack(c)}
 	}
 	q.wake()
 }
 
 func (q *queue) endInitialPods() {
 	q.lastWaitingInitial = 0
-	q.changes.PushBack(change{})
+	q.others.PushBack(change{})
 	q.wake()
 }
 
@@ -148,16 +178,23 @@ func (q *queue) wake() {
 }
 
 func (q *queue) pop() (change, bool) {
-	if q.changes.Len() == 0 {
+	next := &q.releases
+	if next.Len() == 0 {
+		next = &q.others
+	}
+	if next.Len() == 0 {
 		return change{}, false
 	}
-	return q.remove(q.changes.Front()), true
-}
-
-func (q *queue) remove(element *list.Element) change {
-	c := q.changes.Remove(element).(change)
+	c := next.Remove(next.Front()).(change)
 	if c.pod != nil {
 		delete(q.waiting, c.pod.UID)
 	}
-	return c
+	return c, true
+}
+
+func (q *queue) remove(pod types.UID) {
+	if own, isWaiting := q.waiting[pod]; isWaiting {
+		own.list.Remove(own.element)
+		delete(q.waiting, pod)
+	}
 }

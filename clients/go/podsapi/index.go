@@ -23,21 +23,26 @@ func (i index[K]) rebuilt() index[K] {
 }
 
 func (i index[K]) set(key K, e *entry, present bool) {
-	if present && i.oldest[key] == nil {
+	oldest, newer := i.oldest[key], i.newer[key]
+	switch {
+	case present && oldest == nil:
 		i.oldest[key] = e
-		return
+	case present && oldest != e && (len(newer) == 0 || newer[len(newer)-1] != e):
+		newer = append(newer, e)
+	case present:
+		// The pod has this key twice.
+	case oldest != e:
+		newer = slices.DeleteFunc(newer, func(other *entry) bool { return other == e })
+	case len(newer) == 0:
+		delete(i.oldest, key)
+	default:
+		i.oldest[key], newer[0] = newer[0], nil
+		newer = newer[1:]
 	}
-	entries := slices.DeleteFunc(slices.Collect(i.all(key)), func(other *entry) bool { return other == e })
-	if present {
-		entries = append(entries, e)
-	}
-	delete(i.oldest, key)
-	delete(i.newer, key)
-	if len(entries) > 0 {
-		i.oldest[key] = entries[0]
-	}
-	if len(entries) > 1 {
-		i.newer[key] = entries[1:]
+	if len(newer) > 0 {
+		i.newer[key] = newer
+	} else {
+		delete(i.newer, key)
 	}
 }
 

@@ -38,8 +38,11 @@ type MetadataHandler struct {
 // [ErrNotKnown].
 //
 // A namespace can be deleted and created again, for another tenant. An old pod then gives the old namespace or an error, but
-// never the new one. A running static pod has the namespace that has its name now, and so can a pod whose
-// namespace was removed by force.
+// never the new one. Only a running static pod has the namespace that has its name now. If its manifest sets the UID, that
+// needs the annotation kubernetes.io/config.source in [Options.Fields].
+//
+// The server asks the API server for the namespace of each new pod. So it is not known at first, nor while those requests
+// fail. A [Handler] gets the pod, or an update of it, when it becomes known.
 func (c *Cache) NamespaceOf(pod *corev1.Pod) (*Object, error) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()
@@ -50,7 +53,7 @@ func (c *Cache) NamespaceOf(pod *corev1.Pod) (*Object, error) {
 // error wraps [ErrNotKnown]. For the namespace of a pod, use [Cache.NamespaceOf].
 //
 // A namespace stays as long as the cache has one of its pods, also a deleted one. The first pod of a namespace can
-// arrive a moment before it.
+// arrive before it, also if [Cache.NamespaceOf] knows it already.
 func (c *Cache) Namespace(name string) (*Object, error) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()
@@ -97,15 +100,23 @@ func (c *Cache) MetadataStale() error {
 // the agent these objects. Before a denial, the handler learns that they are no longer known. The cache tries again within
 // 30 seconds, so call HandleMetadata again after a pause. It waits through all other problems: see [Cache.MetadataStale].
 func (c *Cache) HandleMetadata(ctx context.Context, handler MetadataHandler) error {
-	var known objects
-	for ctx.Err() == nil {
-		c.mutex.RLock()
-		current, changed, lasting := c.store.objects.objects, c.store.objects.changed, c.store.objects.lasting
-		current.namespaces = maps.Clone(current.namespaces)
-		c.mutex.RUnlock()
+	view := &metadataView{known: objects{namespaces: map[string]*Object{}}}
+	c.update(func(s *store) {
+		for name, namespace := range s.objects.namespaces {
+			view.note(name, namespace)
+		}
+		s.objects.views[view] = struct{}{}
+	})
+	defer c.update(func(s *store) { delete(s.objects.views, view) })
 
-		handler.call(known, current)
-		known = current
+	for ctx.Err() == nil {
+		c.mutex.Lock()
+		before := view.known
+		namespaces := view.catchUp(c.store.objects.objects)
+		changed, lasting := c.store.objects.changed, c.store.objects.lasting
+		c.mutex.Unlock()
+
+		handler.call(before, view.known, namespaces)
 		if lasting != nil {
 			return lasting
 		}
@@ -117,8 +128,43 @@ func (c *Cache) HandleMetadata(ctx context.Context, handler MetadataHandler) err
 	return ctx.Err()
 }
 
-// call reports the differences between two states.
-func (h MetadataHandler) call(known, current objects) {
+// A metadataView is what one handler knows. The cache's mutex guards it, but the handler, which is the only one to write
+// known, also reads that without it.
+type metadataView struct {
+	known objects
+	// The namespaces that differ from the known ones, with nil for a removed one.
+	changed map[string]*Object
+}
+
+// note notes the new state of a namespace. One that comes and goes before the handler gets it leaves nothing behind.
+func (v *metadataView) note(name string, namespace *Object) {
+	if v.known.namespaces[name] == namespace {
+		delete(v.changed, name)
+		return
+	}
+	if v.changed == nil {
+		v.changed = map[string]*Object{}
+	}
+	v.changed[name] = namespace
+}
+
+// catchUp makes the current objects the known ones, and returns the namespaces that have changed.
+func (v *metadataView) catchUp(current objects) map[string]*Object {
+	v.known.node, v.known.clusterUID = current.node, current.clusterUID
+	changed := v.changed
+	v.changed = nil
+	for name, namespace := range changed {
+		if namespace == nil {
+			delete(v.known.namespaces, name)
+		} else {
+			v.known.namespaces[name] = namespace
+		}
+	}
+	return changed
+}
+
+// call reports the differences in the cluster's UID and the Node, and then these namespaces.
+func (h MetadataHandler) call(known, current objects, namespaces map[string]*Object) {
 	if h.OnClusterUID != nil && known.clusterUID != current.clusterUID {
 		h.OnClusterUID(current.clusterUID)
 	}
@@ -128,12 +174,8 @@ func (h MetadataHandler) call(known, current objects) {
 	if h.OnNamespace == nil {
 		return
 	}
-	names := slices.AppendSeq(slices.Collect(maps.Keys(known.namespaces)), maps.Keys(current.namespaces))
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		if namespace := current.namespaces[name]; namespace != known.namespaces[name] {
-			h.OnNamespace(name, namespace)
-		}
+	for _, name := range slices.Sorted(maps.Keys(namespaces)) {
+		h.OnNamespace(name, namespaces[name])
 	}
 }
 

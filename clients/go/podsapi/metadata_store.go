@@ -64,8 +64,10 @@ type objectStore struct {
 	isNodeRemoved bool
 	// The namespace of each pod.
 	ofPods map[types.UID]podNamespace
-	// Whether the server tells these. Otherwise, the cache assigns them by their names.
-	areToldByServer bool
+	// The namespaces to which these pods belong. They need not be among those by name.
+	shared map[namespaceID]*sharedNamespace
+	// What each handler knows.
+	views map[*metadataView]struct{}
 	// The denial or the end of the cache, with which handlers return.
 	lasting error
 	// Ends the pause before the next call.
@@ -88,7 +90,8 @@ type kindState struct {
 func newObjectStore(options Options) objectStore {
 	s := objectStore{
 		objects: objects{namespaces: map[string]*Object{}}, pods: map[string]int{}, removed: map[string]bool{},
-		ofPods: map[types.UID]podNamespace{}, retry: make(chan struct{}, 1),
+		ofPods: map[types.UID]podNamespace{}, shared: map[namespaceID]*sharedNamespace{},
+		views: map[*metadataView]struct{}{}, retry: make(chan struct{}, 1),
 		firstAnswer: health{replaced: make(chan struct{})}, changed: make(chan struct{}),
 	}
 	s.kinds[kindNamespace] = kindState{isWanted: options.Namespaces, notKnown: fmt.Errorf("%w: set Options.Namespaces", ErrNotKnown)}
@@ -131,9 +134,12 @@ func (s *objectStore) setState(kind int, state objectState, problem error) {
 	case kind == kindNode:
 		s.node, s.isNodeRemoved = nil, false
 	default:
-		clear(s.namespaces)
+		for name := range s.namespaces {
+			s.setNamespace(name, nil)
+		}
 		clear(s.removed)
 		clear(s.ofPods)
+		clear(s.shared)
 		s.clusterUID = ""
 	}
 }
@@ -167,11 +173,6 @@ func (s *objectStore) retryDenied() {
 }
 
 func (s *objectStore) put(kind int, object *Object) {
-	s.store(kind, object)
-	s.updateForPods(kind)
-}
-
-func (s *objectStore) store(kind int, object *Object) {
 	if kind == kindNode {
 		s.isNodeRemoved = false
 		if !object.equal(s.node) {
@@ -182,9 +183,30 @@ func (s *objectStore) store(kind int, object *Object) {
 	}
 	delete(s.removed, object.Name)
 	if !object.equal(s.namespaces[object.Name]) {
-		s.namespaces[object.Name] = object
-		s.notify()
+		s.setNamespace(object.Name, object)
 	}
+	s.updateForPods(s.namespaces[object.Name])
+}
+
+// setNamespace changes the namespace of a name, or drops it with nil.
+func (s *objectStore) setNamespace(name string, namespace *Object) {
+	if namespace == nil {
+		delete(s.namespaces, name)
+	} else {
+		s.namespaces[name] = namespace
+	}
+	for view := range s.views {
+		view.note(name, namespace)
+	}
+	s.notify()
+}
+
+// atServer returns the namespace that the server has by this name, or nil.
+func (s *objectStore) atServer(name string) *Object {
+	if s.removed[name] {
+		return nil
+	}
+	return s.namespaces[name]
 }
 
 // remove removes an object, or marks it if it stays for pods.
@@ -199,9 +221,8 @@ func (s *objectStore) remove(kind int, name string) {
 	case s.pods[name] > 0:
 		s.removed[name] = true
 	default:
-		delete(s.namespaces, name)
 		delete(s.removed, name)
-		s.notify()
+		s.setNamespace(name, nil)
 	}
 }
 
@@ -218,9 +239,8 @@ func (s *objectStore) replace(kind int, listed map[string]*Object) {
 		}
 	}
 	for _, object := range listed {
-		s.store(kind, object)
+		s.put(kind, object)
 	}
-	s.updateForPods(kind)
 }
 
 func (s *objectStore) setClusterUID(uid types.UID) {

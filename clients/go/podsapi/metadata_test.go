@@ -25,6 +25,10 @@ func (c fakeCall) sendObject(eventType, kind uint64, name, tenant string) {
 	c.SendMsg([]byte(integerField(1, eventType) + integerField(2, kind) + textField(3, object)))
 }
 
+func (c fakeCall) tell(name, tenant, pod string) {
+	c.SendMsg([]byte(integerField(1, podsHaveNamespace) + integerField(2, kindNamespace) + encodeObject(name+"//"+tenant) + textField(5, pod)))
+}
+
 func (c fakeCall) sendStatus(kind, state uint64, reason, clusterUID string) {
 	status := integerField(1, state) + textField(2, reason) + textField(3, clusterUID)
 	c.SendMsg([]byte(integerField(1, kindStatus) + integerField(2, kind) + textField(4, status)))
@@ -65,6 +69,7 @@ func TestCacheFollowsNamespacesAndTheNodeOverALostConnection(t *testing.T) {
 	equal(t, errors.Is(c.WaitForSync(ended), errNotSent), true)
 	call.sendObject(objectUpdated, kindNamespace, "other", "b")
 	call.sendObject(objectUpdated, kindNamespace, "shop", "a")
+	call.tell("shop", "a", "a")
 	call.sendStatus(kindNamespace, sentCurrent, "", "c1")
 	call.SendMsg([]byte(integerField(1, objectsSynced)))
 	equal(t, c.WaitForSync(t.Context()), nil)
@@ -98,7 +103,7 @@ func TestCacheFollowsNamespacesAndTheNodeOverALostConnection(t *testing.T) {
 
 func TestPodsWorkIfNamespacesAreNotKnown(t *testing.T) {
 	for reason, answer := range map[string]func(fakeCall){
-		"install pods-api 0.11.0": func(call fakeCall) { call.end <- status.Error(codes.Unimplemented, "unknown service") },
+		"install pods-api 0.12.0": func(call fakeCall) { call.end <- status.Error(codes.Unimplemented, "unknown service") },
 		"add metadata":            func(call fakeCall) { call.end <- status.Error(codes.PermissionDenied, "add metadata") },
 		"grant list": func(call fakeCall) {
 			call.sendStatus(kindNamespace, sentForbidden, "grant list", "")
@@ -141,7 +146,54 @@ func TestNamespaceStaysAsLongAsOneOfItsPods(t *testing.T) {
 		writer.Put(podWithUID("c"))
 		equal(t, <-changes, "shop none")
 		equal(t, len(c.store.objects.pods)+len(c.store.objects.removed), 1)
+		equal(t, len(c.store.objects.ofPods)+len(c.store.objects.shared), 0)
 	})
+}
+
+func TestSlowMetadataHandlerHoldsNothingOfNamespacesThatCameAndWent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, writer := NewFakeCache()
+		writer.PutNamespace(Object{Name: "first"})
+		calls := make(chan string)
+		go c.HandleMetadata(t.Context(), MetadataHandler{OnNamespace: func(name string, _ *Object) { calls <- name }})
+		synctest.Wait()
+		for i := range 100 {
+			writer.PutNamespace(Object{Name: fmt.Sprint(i)})
+			writer.DeleteNamespace(fmt.Sprint(i))
+		}
+		writer.PutNamespace(Object{Name: "last"})
+		for view := range c.store.objects.views {
+			equal(t, len(view.changed), 1)
+		}
+		equal(t, <-calls+" "+<-calls, "first last")
+	})
+}
+
+func TestCostOfANewPodAndOfAChangedNamespaceDoesNotGrow(t *testing.T) {
+	// The fastest of many rounds does not depend on the load of the machine.
+	cost := func(others int) time.Duration {
+		s := scenario{t: t, cache: newCache(Options{Namespaces: true})}
+		s.play("sync", nil)
+		s.play("status", []string{"namespace", "CURRENT"})
+		view := &metadataView{}
+		s.cache.store.objects.views[view] = struct{}{}
+		fastest := time.Hour
+		for i := range others + 200 {
+			uid, start := fmt.Sprint(i), time.Now()
+			s.play("put", []string{uid + "@" + uid})
+			s.play("namespace", []string{uid + "/1/first"})
+			s.play("tell", []string{uid + "/1/first", uid})
+			s.play("namespace", []string{uid + "/1/second"})
+			s.play("put", []string{"waiting-" + uid + "@" + uid})
+			if i >= others {
+				fastest = min(fastest, time.Since(start))
+			}
+		}
+		return fastest
+	}
+	if few, many := cost(0), cost(10_000); many > 10*few {
+		t.Errorf("it takes %v with few other pods, and %v with many", few, many)
+	}
 }
 
 func TestMetadataHandlerReturnsOnlyAtADenialAndAtTheEnd(t *testing.T) {
@@ -200,6 +252,7 @@ func TestDeniedAgentWorksOnceItIsAdmitted(t *testing.T) {
 	s.accept(t, "0").sync(1, pod("a"))
 	call := <-s.metadataCalls
 	call.sendObject(objectUpdated, kindNamespace, "shop", "a")
+	call.tell("shop", "a", "a")
 	call.sendStatus(kindNamespace, sentCurrent, "", "c1")
 	equal(t, <-handleMetadata(t.Context(), c), "cluster c1")
 	for health := c.currentHealth(); health.problem != nil; health = c.currentHealth() {

@@ -28,7 +28,7 @@ const sentCurrent, sentForbidden = 1, 4
 const objectsStale = "the namespaces or the Node in the cache are stale"
 
 var errNoMetadata = status.Error(codes.Unimplemented,
-	"the server is the kubelet or an older pods-api, and has no namespaces and no Node; install pods-api 0.11.0 or later")
+	"the server is the kubelet or an older pods-api, and has no namespaces and no Node; install pods-api 0.12.0 or later")
 
 // A metadataEvent is a decoded podsapi.v1.MetadataEvent.
 type metadataEvent struct {
@@ -39,7 +39,6 @@ type metadataEvent struct {
 	state      objectState
 	problem    error
 	clusterUID types.UID
-	hasPods    bool
 }
 
 // An objectReader applies the events of one call.
@@ -116,13 +115,22 @@ func (r *objectReader) apply(s *store, event metadataEvent) {
 	case event.eventType == objectRemoved && isInitial:
 		delete(listed, event.object.Name)
 	case event.eventType == objectUpdated:
-		s.putObject(event.kind, event.object)
+		s.objects.put(event.kind, event.object)
 	case event.eventType == objectRemoved:
 		s.objects.remove(event.kind, event.object.Name)
 	case event.eventType == podsHaveNamespace && event.object.Name == "":
-		s.objects.tell(event.pods, nil)
+		s.tell(event.pods, nil)
 	case event.eventType == podsHaveNamespace:
-		s.objects.tell(event.pods, event.object)
+		named := s.objects.atServer(event.object.Name)
+		if isInitial {
+			named = listed[event.object.Name]
+		}
+		// If this call has sent the namespace by its name, that has its state.
+		if named != nil && named.UID == event.object.UID {
+			s.tell(event.pods, named)
+		} else {
+			s.tell(event.pods, event.object)
+		}
 	case event.eventType == podsForgotten:
 		for _, pod := range event.pods {
 			s.serverHasForgotten(pod)
@@ -134,10 +142,8 @@ func (r *objectReader) apply(s *store, event metadataEvent) {
 		}
 		if event.kind == kindNamespace {
 			s.objects.setClusterUID(event.clusterUID)
-			s.objects.areToldByServer = event.hasPods
 		}
 		s.objects.setState(event.kind, event.state, event.problem)
-		s.assignAllByName()
 	}
 }
 
@@ -159,7 +165,7 @@ func decodeMetadataEvent(message []byte) (event metadataEvent, err error) {
 	if err := (fields{1: &o.Name, 2: (*string)(&o.UID), 3: &labels, 4: &annotations}).decode(object); err != nil {
 		return event, err
 	}
-	if err := (fields{1: &state, 2: &reason, 3: (*string)(&event.clusterUID), 4: &event.hasPods}).decode(kindState); err != nil {
+	if err := (fields{1: &state, 2: &reason, 3: (*string)(&event.clusterUID)}).decode(kindState); err != nil {
 		return event, err
 	}
 	event.object = o

@@ -31,6 +31,9 @@ var neededFields = map[Index][]string{
 	IndexIP:          {"status.podIPs.ip", "spec.hostNetwork", "status.phase"},
 }
 
+// Without the conditions, a pod that has lost its sandbox would count as the owner of its former address.
+var ownerFields = append([]string{"status.conditions.type", "status.conditions.status"}, neededFields[IndexIP]...)
+
 // Keys of maps are in backquotes, and can contain any separator. No index needs them.
 var quotedKey = regexp.MustCompile("`[^`]*`")
 
@@ -40,6 +43,8 @@ type hiddenFields struct {
 	paths string
 	// Those of each index. An index that works has no entry.
 	byIndex map[Index]string
+	// Those of [Cache.OwnerOfIP].
+	ofOwner string
 	// Whether a terminating pod looks like any other.
 	deletionTimestamp bool
 	// Whether each run of a container looks like the first.
@@ -80,6 +85,7 @@ func hiddenBy(rule string) hiddenFields {
 	}
 	hidden := hiddenFields{byIndex: map[Index]string{}, deletionTimestamp: !visible("metadata.deletionTimestamp")}
 	hidden.paths = strings.Join(slices.DeleteFunc(slices.Concat(identityFields, cacheFields()), visible), "+")
+	hidden.ofOwner = strings.Join(slices.DeleteFunc(slices.Clone(ownerFields), visible), "+")
 	hidden.restartCounts = strings.Contains(hidden.paths, ".restartCount")
 	for index, needed := range neededFields {
 		if paths := slices.DeleteFunc(slices.Clone(needed), visible); len(paths) > 0 {

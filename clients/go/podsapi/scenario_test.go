@@ -5,8 +5,9 @@ package podsapi
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"hash/maphash"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -30,6 +31,10 @@ type scenario struct {
 	reader  objectReader
 	changes uint64
 	handled chan string
+	// Closed when the handler may go on.
+	busy chan struct{}
+	// The resource versions that have been read, with their numbers.
+	versions map[string]int
 }
 
 func TestTableOfScenarios(t *testing.T) {
@@ -38,6 +43,7 @@ func TestTableOfScenarios(t *testing.T) {
 		t.Run(lines[0], func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := scenario{t: t, cache: newCache(Options{Namespaces: true, Node: true}), handled: make(chan string, 64)}
+				s.versions = map[string]int{}
 				for number, line := range lines[1:] {
 					step, want, isRead := strings.Cut(line, "=")
 					words, want := strings.Fields(step), strings.TrimSpace(want)
@@ -61,9 +67,28 @@ func fits(got, want string) bool {
 }
 
 func podOfScenario(word string) *corev1.Pod {
-	uid, namespace, _ := strings.Cut(word, "@")
+	traits := strings.Split(word, "+")
+	uid, namespace, _ := strings.Cut(traits[0], "@")
 	p := pod(uid)
 	p.Namespace = cmp.Or(namespace, "shop")
+	for _, trait := range traits[1:] {
+		switch trait {
+		case "finished":
+			finished(0)(p)
+		case "terminating":
+			terminating(p)
+		case "host":
+			onHost(p)
+		case "no-container":
+			p.Status.ContainerStatuses = nil
+		case "no-sandbox":
+			p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReadyToStartContainers, Status: corev1.ConditionFalse}}
+		case "no-ip":
+			p.Status.PodIPs = nil
+		default:
+			p.Status.PodIPs[0].IP = fmt.Sprint("10.0.0.", must(strconv.Atoi(trait)))
+		}
+	}
 	if strings.HasPrefix(uid, "static") {
 		p.Annotations = map[string]string{"kubernetes.io/config.source": "file"}
 	}
@@ -90,23 +115,44 @@ func (s *scenario) send(eventType, kind uint64, rest string) {
 	s.cache.update(func(store *store) { s.reader.apply(store, event) })
 }
 
+func (s *scenario) handle(call string, p *corev1.Pod) {
+	if p.UID == "busy" {
+		<-s.busy
+		return
+	}
+	s.handled <- call + " " + string(p.UID)
+}
+
 func (s *scenario) play(step string, words []string) {
 	switch step {
 	case "max-deleted":
 		s.cache = newCache(Options{Namespaces: true, Node: true, MaxDeleted: must(strconv.Atoi(words[0]))})
 	case "handle":
 		go s.cache.HandleWithSync(s.t.Context(), Handler{
-			OnAdd:    func(p *corev1.Pod) { s.handled <- "add " + string(p.UID) },
-			OnUpdate: func(_, p *corev1.Pod) { s.handled <- "update " + string(p.UID) },
-			OnDelete: func(p *corev1.Pod) { s.handled <- "delete " + string(p.UID) },
+			OnAdd: func(p *corev1.Pod) { s.handle("add", p) },
+			OnUpdate: func(old, p *corev1.Pod) {
+				if old.ResourceVersion == p.ResourceVersion {
+					s.t.Errorf("an update of %s has kept its version", p.UID)
+				}
+				s.handle("update", p)
+			},
+			OnDelete: func(p *corev1.Pod) { s.handle("delete", p) },
 		}, func() { s.handled <- "synced" })
+	case "pause":
+		// The handler gets stuck in the addition of this pod.
+		s.busy = make(chan struct{})
+		s.cache.update(func(store *store) { store.report(change{pod: pod("busy")}) })
+	case "resume":
+		close(s.busy)
+	case "stale":
+		s.cache.setHealth(errors.New("lost"), false)
 	case "sleep":
 		time.Sleep(must(time.ParseDuration(words[0] + "s")))
 	case "sync":
 		var entries []*entry
 		for _, word := range words {
 			word, age, isDeleted := strings.Cut(word, "~")
-			e := &entry{pod: podOfScenario(word)}
+			e := &entry{pod: podOfScenario(word), hash: maphash.String(hashSeed, word)}
 			if isDeleted {
 				e.deletion = &deletion{at: time.Now().Add(-must(time.ParseDuration(age + "s")))}
 			}
@@ -130,9 +176,6 @@ func (s *scenario) play(step string, words []string) {
 		sent := integerField(1, sentStates[words[1]]) + textField(2, words[1])
 		if sentStates[words[1]] <= sentOutdated {
 			sent += textField(3, "c1")
-		}
-		if !slices.Contains(words, "untold") {
-			sent += integerField(4, 1)
 		}
 		s.send(kindStatus, sentKinds[words[0]], textField(4, sent))
 	case "synced-with":
@@ -166,6 +209,24 @@ func (s *scenario) read(read string, words []string) string {
 		return found(s.cache.ByName("shop", "web"))
 	case "ip":
 		return found(s.cache.ByIP(address))
+	case "owner":
+		owner, err := s.cache.OwnerOfIP(address)
+		for text, reason := range map[string]error{"stale": ErrStale, "released": ErrAddressReleased, "shared": ErrAddressShared, "nobody": ErrNotFound} {
+			if errors.Is(err, reason) {
+				return text
+			}
+		}
+		return string(owner.UID)
+	case "held":
+		for _, ip := range HeldIPs(podOfScenario(words[0])) {
+			texts = append(texts, ip.String())
+		}
+	case "version":
+		m, _ := s.cache.ByUID(podOfScenario(words[0]).UID)
+		version := m.Pod.ResourceVersion
+		equal(s.t, strings.HasPrefix(version, "pods-api-"), true)
+		s.versions[version] = cmp.Or(s.versions[version], len(s.versions)+1)
+		return fmt.Sprint(s.versions[version])
 	case "of":
 		return object(s.cache.NamespaceOf(podOfScenario(words[0])))
 	case "named":

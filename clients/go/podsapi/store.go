@@ -28,6 +28,8 @@ type store struct {
 	names      index[types.NamespacedName]
 	containers index[string]
 	addresses  index[netip.Addr]
+	// The number of pods on the host's network that show each address.
+	hostAddresses map[netip.Addr]int
 	// The deleted pods, oldest first. They are still in the indexes, unless their UID has come back.
 	deleted     []*entry
 	keepDeleted time.Duration
@@ -47,9 +49,7 @@ func (s *store) setIndexed(e *entry, present bool) {
 	for _, c := range e.containers {
 		s.containers.set(c.id, e, present)
 	}
-	for ip := range e.addresses() {
-		s.addresses.set(ip, e, present)
-	}
+	s.setAddressesIndexed(e, present)
 }
 
 // replace makes these the pods of the node. It must be the first change of a store.
@@ -59,6 +59,7 @@ func (s *store) replace(entries []*entry) {
 		s.names = newIndex[types.NamespacedName](len(entries))
 		s.containers = newIndex[string](len(entries))
 		s.addresses = newIndex[netip.Addr](len(entries))
+		s.hostAddresses = map[netip.Addr]int{}
 	} else {
 		// Deletions come first, because a new pod can have the name of an old one.
 		listed := uidsOf(entries)
@@ -146,7 +147,6 @@ func (s *store) put(e *entry) {
 		next.old = old.pod
 	}
 	s.insert(e)
-	s.objects.assignByName(e.pod)
 	switch {
 	case next.old == nil && s.waiting.isEnabled && s.objects.expectsNamespaceOf(e.pod):
 		s.waiting.add(e.pod.UID)
@@ -156,13 +156,31 @@ func (s *store) put(e *entry) {
 	s.evict(s.maxDeleted)
 }
 
-// insert adds an entry, or replaces the one that has the same UID.
+// renew gives a pod a new version, and reports that as an update. A handler then reads its namespace again.
+func (s *store) renew(uid types.UID) {
+	e := s.uids[uid]
+	if e == nil || e.deleted() {
+		return
+	}
+	old, renewed := e.pod, *e.pod
+	renewed.ResourceVersion = nextVersion()
+	e.pod = &renewed
+	s.report(change{old: old, pod: e.pod})
+}
+
+// insert adds an entry, or replaces the one that has the same UID. Nobody else may have its pod yet.
 func (s *store) insert(e *entry) {
 	var former []container
 	old := s.uids[e.pod.UID]
 	if old != nil {
 		former = old.containers
 		s.setIndexed(old, false)
+	}
+	if old != nil && old.hash == e.hash && e.deleted() {
+		// Each sync repeats the deleted pods.
+		e.pod.ResourceVersion = old.pod.ResourceVersion
+	} else {
+		e.pod.ResourceVersion = nextVersion()
 	}
 	s.shared.inPod(e.pod)
 	e.findContainers(former)
@@ -214,6 +232,7 @@ func (s *store) evict(limit int) {
 		s.uids, s.names = maps.Collect(maps.All(s.uids)), s.names.rebuilt()
 		s.containers, s.addresses = s.containers.rebuilt(), s.addresses.rebuilt()
 		s.objects.ofPods = maps.Collect(maps.All(s.objects.ofPods))
+		s.objects.shared = maps.Collect(maps.All(s.objects.shared))
 	}
 }
 
@@ -254,32 +273,5 @@ func (s *store) byContainerID(id string) (Match, bool) {
 		c := e.containers[indexOfID(e.containers, id)]
 		m.ContainerID, m.ContainerName = c.id, c.name
 	}
-	return m, ok
-}
-
-func (s *store) byIP(ip netip.Addr) (Match, bool) {
-	if s.hidden.disable(IndexIP) {
-		return Match{}, false
-	}
-	var owner, former *entry
-	var latest time.Time
-	ambiguous := false
-	for e := range s.addresses.all(ip) {
-		switch at, released := e.released(); {
-		case released:
-			if time.Since(at) <= retention && !at.Before(latest) {
-				former, latest = e, at
-			}
-		case owner == nil || e.rank() > owner.rank():
-			owner, ambiguous = e, false
-		case e.rank() == owner.rank():
-			ambiguous = true
-		}
-	}
-	if ambiguous {
-		return Match{}, false
-	}
-	m, ok := cmp.Or(owner, former).match()
-	m.AddressReleased = ok && owner == nil
 	return m, ok
 }

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"log/slog"
 	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -110,6 +112,21 @@ func TestAddressLeadsToItsOwnerOrElseTheLastOne(t *testing.T) {
 	})
 }
 
+func TestOwnerOfAnAddressNeedsTheConditions(t *testing.T) {
+	c := newCache(Options{})
+	c.sync([]*entry{{pod: pod("a")}}, hiddenBy("uid=0,fields=metadata+spec+status.podIPs+status.phase"), slog.New(slog.DiscardHandler))
+	equal(t, show(c.ByIP(address)), "a")
+	_, err := c.OwnerOfIP(address)
+	equal(t, errors.Is(err, ErrHiddenFields) && strings.Contains(err.Error(), "add status.conditions.type+status.conditions.status to"), true)
+}
+
+func TestPodThatShowsAnAddressTwiceIsItsOnlyOwner(t *testing.T) {
+	twice := func(p *corev1.Pod) { p.Status.PodIPs = append(p.Status.PodIPs, p.Status.PodIPs[0]) }
+	c := set(newCache(Options{}), pod("a", twice))
+	equal(t, show(c.ByIP(address)), "a")
+	equal(t, show(set(c, pod("b", twice)).ByIP(address)), "b")
+}
+
 func TestDeletedPodIsFoundForTwoMinutesAndItsAddressForOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := set(set(newCache(Options{}), pod("a")))
@@ -175,9 +192,11 @@ func TestPodsShareOnlyEqualConditions(t *testing.T) {
 
 func TestReadsAllocateNothing(t *testing.T) {
 	c := set(newCache(Options{}), pod("a"), pod("b", finished(0)))
+	c.setHealth(nil, false)
 	equal(t, testing.AllocsPerRun(1000, func() {
 		c.ByContainerID("containerd://c-a")
 		c.ByIP(address)
+		must(c.OwnerOfIP(address))
 		c.ByName("shop", "web")
 		c.ByUID("a")
 	}), 0)
@@ -211,7 +230,7 @@ func TestSlowHandlerGetsOneChangeForEachPod(t *testing.T) {
 		synctest.Wait()
 		set(c, pod("a", runs("2")), pod("b", runs("last")), pod("brief"))
 		set(c, pod("a", runs("3")), pod("new"))
-		for _, want := range []string{"add c-b", "update c-a 3", "delete last", "add c-new"} {
+		for _, want := range []string{"add c-b", "delete last", "update c-a 3", "add c-new"} {
 			equal(t, <-changes, want)
 		}
 	})
@@ -266,6 +285,8 @@ func TestFakeCacheCopiesItsPodsAndCanBeStale(t *testing.T) {
 		runs("2")(p)
 		writer.Put(p)
 		equal(t, <-changes, "update 1 2")
+		writer.Put(c.List()[0])
+		synctest.Wait()
 		writer.Delete("shop/web")
 		equal(t, <-changes, "delete 2")
 		for _, reason := range []error{status.Error(codes.PermissionDenied, ""), nil} {

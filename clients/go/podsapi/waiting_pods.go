@@ -1,20 +1,21 @@
 package podsapi
 
 import (
-	"slices"
+	"container/list"
 	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Pods and namespaces come in two streams, so a new pod can arrive a moment before its namespace.
+// The server asks the API server for the namespace of a new pod, so the pod arrives a moment before it.
 const maxNamespaceWait = time.Second
 
 // waitingPods has the new pods that the handlers get only after their namespaces. Reads find them at once.
 type waitingPods struct {
 	isEnabled bool
-	// In the order of their numbers.
-	pods       []waitingPod
+	// Of waitingPod, in the order of their numbers.
+	pods       list.List
+	elements   map[types.UID]*list.Element
 	lastNumber int
 }
 
@@ -25,51 +26,77 @@ type waitingPod struct {
 }
 
 func (w *waitingPods) add(uid types.UID) {
+	if w.elements == nil {
+		w.elements = map[types.UID]*list.Element{}
+	}
 	w.lastNumber++
-	w.pods = append(w.pods, waitingPod{uid, w.lastNumber, time.Now().Add(maxNamespaceWait)})
+	w.elements[uid] = w.pods.PushBack(waitingPod{uid, w.lastNumber, time.Now().Add(maxNamespaceWait)})
 }
 
-func (w *waitingPods) has(uid types.UID) bool {
-	return slices.ContainsFunc(w.pods, func(pod waitingPod) bool { return pod.uid == uid })
-}
+func (w *waitingPods) has(uid types.UID) bool { return w.elements[uid] != nil }
 
 // remove reports whether the pod has been waiting.
 func (w *waitingPods) remove(uid types.UID) bool {
-	before := len(w.pods)
-	w.pods = slices.DeleteFunc(w.pods, func(pod waitingPod) bool { return pod.uid == uid })
-	return len(w.pods) < before
+	element := w.elements[uid]
+	if element == nil {
+		return false
+	}
+	w.pods.Remove(element)
+	delete(w.elements, uid)
+	if len(w.elements) == 0 {
+		// All pods of the first sync can have waited, and a map never shrinks.
+		w.elements = nil
+	}
+	return true
+}
+
+func (w *waitingPods) first() (waitingPod, bool) {
+	if w.pods.Len() == 0 {
+		return waitingPod{}, false
+	}
+	return w.pods.Front().Value.(waitingPod), true
+}
+
+func (w *waitingPods) uids() (uids []types.UID) {
+	for element := w.pods.Front(); element != nil; element = element.Next() {
+		uids = append(uids, element.Value.(waitingPod).uid)
+	}
+	return uids
 }
 
 // endInitialPods ends the initial pods of a handler, after those that wait now.
 func (w *waitingPods) endInitialPods(q *queue) {
-	if len(w.pods) == 0 {
+	if w.pods.Len() == 0 {
 		q.endInitialPods()
 	} else {
 		q.lastWaitingInitial = w.lastNumber
 	}
 }
 
-// releaseWaiting reports the pods that need not wait any longer. If others are left, it returns when the first is due.
-func (s *store) releaseWaiting() (next time.Time, stillWait bool) {
-	w := &s.waiting
-	var left []waitingPod
-	for _, waiting := range w.pods {
-		pod := s.uids[waiting.uid].pod
-		if s.objects.expectsNamespaceOf(pod) && time.Now().Before(waiting.until) {
-			left = append(left, waiting)
-		} else {
-			s.report(change{pod: pod})
-		}
+// release reports a pod that has been waiting.
+func (s *store) release(uid types.UID) {
+	s.waiting.remove(uid)
+	s.report(change{pod: s.uids[uid].pod})
+}
+
+func (s *store) releaseUnlessExpecting(uid types.UID) {
+	if !s.objects.expectsNamespaceOf(s.uids[uid].pod) {
+		s.release(uid)
 	}
-	w.pods = left
+}
+
+// releaseOverdue reports the pods whose time is up. If others are left, it returns when the first is due.
+func (s *store) releaseOverdue() (next time.Time, stillWait bool) {
+	first, stillWait := s.waiting.first()
+	for stillWait && !time.Now().Before(first.until) {
+		s.release(first.uid)
+		first, stillWait = s.waiting.first()
+	}
 
 	for q := range s.queues {
-		if q.lastWaitingInitial != 0 && (len(left) == 0 || left[0].number > q.lastWaitingInitial) {
+		if q.lastWaitingInitial != 0 && (!stillWait || first.number > q.lastWaitingInitial) {
 			q.endInitialPods()
 		}
 	}
-	if len(left) == 0 {
-		return time.Time{}, false
-	}
-	return left[0].until, true
+	return first.until, stillWait
 }

@@ -227,7 +227,7 @@ func (w *watch) sync(stream grpc.ClientStream, emit func(Event)) error {
 			return nil
 		case m.pod != nil && m.kind == eventDeleted && w.kubelet == nil:
 			at := time.Now().Add(-time.Duration(m.deletedMsAgo) * time.Millisecond)
-			emit(Event{Type: SyncPod, Pod: m.pod, deletion: &deletion{at: at}})
+			emit(Event{Type: SyncPod, Pod: m.pod, hash: m.hash, deletion: &deletion{at: at}})
 		case m.pod != nil:
 			listsAPIPods = listsAPIPods || !isStatic(m.pod)
 			if event, ok := w.eventOf(m); ok && event.Type == Updated {

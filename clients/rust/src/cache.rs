@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::changes::ChangeQueue;
 use crate::entry::now;
 use crate::writer::{CacheWriter, SharedState};
-use crate::{Change, Error, Index, LogPath, Match, Options, Pod, Status, Watch, metadata};
+use crate::{Change, Error, Index, LogPath, Match, Options, Pod, PodExt as _, Status, Watch, metadata};
 
 /// Keeps the pods of the node in memory. Clones share them.
 ///
@@ -23,6 +23,9 @@ use crate::{Change, Error, Index, LogPath, Match, Options, Pod, Status, Watch, m
 ///
 /// The methods that find one object allocate nothing. They also find deleted pods, by default for two
 /// minutes: see [`Options::keep_deleted`].
+///
+/// Each state of a pod has its own resource version, such as `pods-api-17`. Compare versions only for
+/// equality, and only within one process. No API server accepts them, so to change a pod, use a patch.
 #[derive(Debug, Clone)]
 pub struct Cache {
     pub(crate) state: Arc<SharedState>,
@@ -37,9 +40,14 @@ pub struct Cache {
 /// A slow reader delays nobody else, and holds at most one change for each pod. So it skips states that are
 /// over, and pods that have come and gone in the meantime. A [`Watch`] has every event.
 ///
+/// Of the changes that wait for a reader, those that release a pod IP come first, in their own order. One
+/// change can release an IP and take another, so remove an IP from a table only if that pod still holds it
+/// there. See [`PodExt::held_ips`](crate::PodExt::held_ips).
+///
 /// With [`Options::with_namespaces`], a reader gets a new pod after its namespace. The pod waits for at most
 /// a second, and not while the namespaces are stale. It delays no other pod. If it is deleted meanwhile, the
-/// reader gets both changes.
+/// reader gets both changes. If its namespace comes later, the reader gets a change in which only the
+/// resource version differs.
 #[derive(Debug)]
 #[must_use]
 pub struct Changes {
@@ -137,8 +145,29 @@ impl Cache {
         self.state.read().store.by_container_id(id, now())
     }
 
-    /// Finds the pod that has an address, and prefers one that does not terminate. If no pod has it, finds
-    /// the last one that has released it within a minute.
+    /// Returns the pod that has an address now. Use it to decide who a caller is. Allocates nothing if it
+    /// succeeds. If a terminating pod and another one both show the address, the other one is the owner.
+    ///
+    /// A cache is a moment behind the server, and needs up to 30 seconds to notice a server that hangs. A
+    /// credential broker that must not lag calls [`Client::lookup`](crate::Client::lookup).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stale`], [`Error::AddressReleased`], [`Error::AddressShared`], [`Error::NoOwner`] or
+    /// [`Error::HiddenFields`].
+    pub fn owner_of_ip(&self, ip: IpAddr) -> Result<Arc<Pod>, Error> {
+        // The writer changes the problem only under this lock.
+        let state = self.state.read();
+        match self.stale() {
+            Some(reason) => Err(Error::Stale(reason.into())),
+            None => state.store.owner_of_ip(ip, now()),
+        }
+    }
+
+    /// Finds the pod of a packet, which can be a late one. Prefers the pod that has the address, and of those
+    /// one that does not terminate. If no pod has it, finds the last one that has released it within a minute.
+    /// Also answers while the cache is stale, so to decide who a caller is, use
+    /// [`owner_of_ip`](Self::owner_of_ip).
     ///
     /// Finds nothing if the address does not identify one pod. That is always so for pods on the host's
     /// network.
@@ -165,7 +194,7 @@ impl Cache {
     pub fn changes(&self) -> Changes {
         let mut state = self.state.write();
         let mut queue = ChangeQueue::default();
-        for pod in state.store.pods().filter(|pod| !state.waiting.contains(pod)) {
+        for pod in state.store.pods().filter(|pod| state.waiting.get(pod.uid()).is_none()) {
             queue.push(Change::Added(pod));
         }
         if state.has_synced {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use crate::{Error, Pod, PodExt as _};
+use crate::{Error, Pod, PodExt as _, addresses};
 
 /// A change of a [`Cache`](crate::Cache).
 ///
@@ -35,9 +35,9 @@ impl Change {
 
 #[derive(Debug, Default)]
 pub(crate) struct ChangeQueue {
-    /// Numbered in the order of each pod's first change.
-    waiting: BTreeMap<u64, Waiting>,
-    numbers: HashMap<String, u64>,
+    waiting: BTreeMap<Place, Waiting>,
+    /// By the UID of each pod.
+    places: HashMap<String, Place>,
     next_number: u64,
     /// The number of the last initial pod. `None` before the first sync.
     last_initial: Option<u64>,
@@ -48,6 +48,16 @@ pub(crate) struct ChangeQueue {
     reader: Option<Waker>,
 }
 
+/// Where a change waits. The reader gets the lowest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// A change that releases an address comes first, because the next pod can have it already. It has the
+    /// number of the pod's first release.
+    Release(u64),
+    /// It has the number of the pod's first change.
+    Other(u64),
+}
+
 #[derive(Debug)]
 struct Waiting {
     /// The state that the reader has.
@@ -55,6 +65,21 @@ struct Waiting {
     last: Change,
     /// Whether the reader gets the pod even if it is deleted before the reader has it.
     is_owed: bool,
+}
+
+impl Waiting {
+    /// Whether the reader learns from the change that a pod no longer has an address.
+    fn releases_address(&self) -> bool {
+        match (&self.known, &self.last) {
+            (known, Change::Deleted(last)) => {
+                addresses::held(known.as_ref().unwrap_or(last)).next().is_some()
+            }
+            (Some(known), last) => {
+                addresses::held(known).any(|ip| addresses::held(last.pod()).all(|kept| kept != ip))
+            }
+            (None, _) => false,
+        }
+    }
 }
 
 impl ChangeQueue {
@@ -69,19 +94,25 @@ impl ChangeQueue {
     }
 
     fn merge(&mut self, change: Change, is_owed: bool) {
-        let uid = change.pod().uid();
         self.next_number += 1;
-        let number = self.numbers.remove(uid).unwrap_or(self.next_number);
-        let (known, is_owed) = match (self.waiting.remove(&number), &change) {
+        let place = self.places.remove(change.pod().uid()).unwrap_or(Place::Other(self.next_number));
+        let (known, is_owed) = match (self.waiting.remove(&place), &change) {
             (Some(earlier), _) => (earlier.known, is_owed || earlier.is_owed),
             (None, Change::Added(_)) => (None, is_owed),
             (None, Change::Modified { old, .. } | Change::Deleted(old)) => (Some(old.clone()), is_owed),
         };
-        if known.is_some() || is_owed || !matches!(change, Change::Deleted(_)) {
-            self.numbers.insert(uid.to_owned(), number);
-            self.waiting.insert(number, Waiting { known, last: change, is_owed });
-            self.wake();
+        if known.is_none() && !is_owed && matches!(change, Change::Deleted(_)) {
+            return;
         }
+
+        let merged = Waiting { known, last: change, is_owed };
+        let place = match place {
+            Place::Other(_) if merged.releases_address() => Place::Release(self.next_number),
+            place => place,
+        };
+        self.places.insert(merged.last.pod().uid().to_owned(), place);
+        self.waiting.insert(place, merged);
+        self.wake();
     }
 
     pub(crate) fn end_initial_pods(&mut self) {
@@ -92,7 +123,9 @@ impl ChangeQueue {
 
     /// Whether the reader has had all initial pods.
     pub(crate) fn has_synced(&self) -> bool {
-        self.last_initial.is_some_and(|last| self.waiting.range(..=last).next().is_none())
+        let Some(last) = self.last_initial else { return false };
+        let lanes = [Place::Release, Place::Other];
+        lanes.iter().all(|lane| self.waiting.range(lane(0)..=lane(last)).next().is_none())
     }
 
     /// Notes why the cache is stale. The reader learns only of a refusal.
@@ -102,16 +135,16 @@ impl ChangeQueue {
     }
 
     pub(crate) fn poll(&mut self, context: &Context<'_>) -> Poll<Result<Change, Error>> {
-        let Some((number, Waiting { known, last, .. })) = self.waiting.pop_first() else {
+        let Some((place, Waiting { known, last, .. })) = self.waiting.pop_first() else {
             self.reader = Some(context.waker().clone());
             return self.refusal.take().map_or(Poll::Pending, |refusal| Poll::Ready(Err(refusal)));
         };
         if let (None, Change::Deleted(pod)) = (&known, &last) {
             let pod = pod.clone();
-            self.waiting.insert(number, Waiting { known: Some(pod.clone()), last, is_owed: false });
+            self.waiting.insert(place, Waiting { known: Some(pod.clone()), last, is_owed: false });
             return Poll::Ready(Ok(Change::Added(pod)));
         }
-        self.numbers.remove(last.pod().uid());
+        self.places.remove(last.pod().uid());
         Poll::Ready(Ok(match (known, last) {
             (_, deleted @ Change::Deleted(_)) => deleted,
             (Some(old), last) => Change::Modified { old, new: last.pod().clone() },

@@ -1,7 +1,6 @@
 //! The calls that only pods-api has.
 
 use std::error::Error as _;
-use std::iter::successors;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use crate::pacer::Pacer;
 use crate::{Error, Match, Options, Pod};
 
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
-/// The pause before an interrupted lookup is repeated.
+/// The pause before a lookup is repeated while the server is away.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The calling process as the server sees it.
@@ -48,7 +47,7 @@ pub enum Key<'a> {
     Ip(IpAddr),
 }
 
-/// Calls pods-api. It connects when needed, and repeats only a lookup that was waiting, or that the rate
+/// Calls pods-api. It connects when needed, and repeats only a lookup that has a wait, or that the rate
 /// limit has rejected. Clones share the connection.
 ///
 /// Calls have no time limit. Use [`tokio::time::timeout`] for one.
@@ -74,7 +73,8 @@ impl Client {
 
     /// Finds a pod, and waits up to `wait` for it to appear. The server waits for a minute at most.
     ///
-    /// If the server is replaced or restarts during the wait, the lookup continues at the next server.
+    /// Within the same time, the lookup also waits for a server that is starting, restarting or being
+    /// replaced.
     ///
     /// At the server's rate limit, the lookups of all clones take turns at that rate.
     /// Use a [`Cache`](crate::Cache) for each packet or line of a log.
@@ -85,17 +85,28 @@ impl Client {
     /// the key.
     pub async fn lookup(&self, key: Key<'_>, wait: Duration) -> Result<Option<Match>, Error> {
         let end = Instant::now() + wait.min(LONGEST_WAIT);
-        let mut was_interrupted = false;
         loop {
             let found = self.lookup_until(key, end).await.map(Result::ok);
-            match &found {
-                _ if Instant::now() >= end => return found,
-                Err(error) if is_interruption(error) => was_interrupted = true,
-                Err(error) if was_interrupted && is_starting(error) => {}
-                _ => return found,
+            let is_server_away = found.as_ref().is_err_and(|error| self.is_server_away(error));
+            if !is_server_away || Instant::now() >= end {
+                return found;
             }
             sleep_until(end.min(Instant::now() + RETRY_AFTER)).await;
         }
+    }
+
+    /// Whether the next server can answer a call that has failed with this error.
+    fn is_server_away(&self, error: &Error) -> bool {
+        let status = match error {
+            Error::Call(status) => status,
+            Error::Unsupported => return self.connector.can_fall_back(),
+            _ => return !error.is_refusal(),
+        };
+        // A status with a source is not from the server, and its code depends on where the connection has
+        // broken.
+        let has_stopped = status.code() == Code::Unavailable || status.source().is_some();
+        // FAILED_PRECONDITION alone can also mean that several pods have the key.
+        has_stopped || status.message().starts_with("Kubelet is initializing")
     }
 
     /// Like [`Client::lookup`], but does not continue at the next server. Without a pod, returns the server's
@@ -176,22 +187,6 @@ impl Client {
         }
         if status.code() == Code::Unimplemented { Error::Unsupported } else { Error::Call(status) }
     }
-}
-
-/// Whether a server has accepted the call, and has then stopped.
-fn is_interruption(error: &Error) -> bool {
-    // A status with a source is not from the server, and its code depends on where the connection has broken.
-    matches!(error, Error::Call(status) if status.code() == Code::Unavailable || status.source().is_some())
-        && !is_starting(error)
-}
-
-/// Whether no server listens yet, or it is not ready.
-fn is_starting(error: &Error) -> bool {
-    let Error::Call(status) = error else { return !error.is_refusal() };
-    // FAILED_PRECONDITION alone can also mean that several pods have the key.
-    status.message().starts_with("Kubelet is initializing")
-        || successors(status.source(), |error| (*error).source())
-            .any(|cause| cause.is::<tonic::ConnectError>())
 }
 
 fn encode(key: Key<'_>) -> lookup_request::Key {

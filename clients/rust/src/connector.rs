@@ -62,6 +62,11 @@ impl Connector {
         if falls_back { &self.fallback } else { &self.preferred }
     }
 
+    /// Whether calls go to the kubelet while the socket of pods-api is missing.
+    pub(crate) fn can_fall_back(&self) -> bool {
+        !self.is_settled.load(Ordering::Relaxed)
+    }
+
     pub(crate) async fn connect(
         &self,
         configure: fn(Endpoint) -> Endpoint,

@@ -1,11 +1,11 @@
 //! One state of a pod in the store, and the keys by which it is found.
 
-use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::k8s::io::api::core::v1::ContainerStatus;
-use crate::{Match, Pod};
+use crate::{Match, Pod, addresses};
 
 /// How long a released address and a removed container are still found.
 pub(crate) const RETENTION: Duration = Duration::from_secs(60);
@@ -13,6 +13,10 @@ pub(crate) const RETENTION: Duration = Duration::from_secs(60);
 pub(crate) const SHORT_ID: usize = 12;
 /// How many containers an entry remembers after they have left the pod's status.
 const MAX_FORMER_CONTAINERS: usize = 32;
+
+/// The number in the next resource version. All caches count it up, so that no two states have the same
+/// version. It guards no other data.
+static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
 
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -67,35 +71,27 @@ impl Entry {
         Self { pod, containers, deleted_at: OnceLock::new() }
     }
 
-    /// The addresses that identify the pod. On the host's network, it shares them with the node.
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let is_on_host = self.pod.spec.as_ref().is_some_and(|spec| spec.host_network());
-        let texts = self.pod.status.iter().filter(move |_| !is_on_host).flat_map(|status| &status.pod_i_ps);
-        texts.filter_map(|text| Some(text.ip().parse::<IpAddr>().ok()?.to_canonical()))
+    /// Gives `pod` the resource version of this entry. Returns whether both are then equal.
+    pub(crate) fn lend_version(&self, pod: &mut Arc<Pod>) -> bool {
+        set_version(pod, self.pod.metadata.as_ref().and_then(|metadata| metadata.resource_version.clone()));
+        self.pod == *pod
     }
 
     /// How long ago the pod has given up its addresses. `None` if it still has them.
     pub(crate) fn released_for(&self, now: Instant) -> Option<Duration> {
-        if !self.pod.status.as_ref().is_some_and(|status| matches!(status.phase(), "Succeeded" | "Failed")) {
+        if !addresses::is_finished(&self.pod) {
             // When a sandbox was lost is unknown, so every other pod that had the address comes first.
             return self
                 .deleted_at
                 .get()
                 .map(|deleted| now - *deleted)
-                .or(self.has_lost_sandbox().then_some(RETENTION));
+                .or(addresses::lacks_sandbox(&self.pod).then_some(RETENTION));
         }
         let ends = statuses(&self.pod).filter_map(|status| {
             status.state.as_ref()?.terminated.as_ref()?.finished_at?.seconds?.try_into().ok()
         });
         let end = Duration::from_secs(ends.max().unwrap_or(0));
         Some(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(end))
-    }
-
-    /// Whether the pod has had a container, and has no sandbox now.
-    fn has_lost_sandbox(&self) -> bool {
-        let mut conditions = self.pod.status.iter().flat_map(|status| &status.conditions);
-        !self.containers.is_empty()
-            && conditions.any(|it| it.r#type() == "PodReadyToStartContainers" && it.status() == "False")
     }
 
     pub(crate) fn is_deleted(&self) -> bool {
@@ -122,6 +118,16 @@ impl Entry {
     pub(crate) fn to_match(&self) -> Match {
         Match { is_deleted: self.is_deleted(), ..Match::new(self.pod.clone()) }
     }
+}
+
+/// Gives a pod a resource version that is no number. An API server rejects it, whereas it would take a pod
+/// without a version for an unconditional update.
+pub(crate) fn set_next_version(pod: &mut Arc<Pod>) {
+    set_version(pod, Some(format!("pods-api-{}", NEXT_VERSION.fetch_add(1, Ordering::Relaxed))));
+}
+
+fn set_version(pod: &mut Arc<Pod>, version: Option<String>) {
+    Arc::make_mut(pod).metadata.get_or_insert_default().resource_version = version;
 }
 
 /// The time of tokio's clock, which a test can pause.

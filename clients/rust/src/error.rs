@@ -51,7 +51,7 @@ pub enum Error {
     NoContainers,
     /// The server is the kubelet, or a release of pods-api before 0.11.0.
     #[error(
-        "the server is the kubelet or an older pods-api, and has no namespaces and no Node; install pods-api 0.11.0 or later"
+        "the server is the kubelet or an older pods-api, and has no namespaces and no Node; install pods-api 0.12.0 or later"
     )]
     NoMetadata,
     /// The server does not follow the namespaces or the Node at the API server, or has not sent them yet. The
@@ -62,6 +62,19 @@ pub enum Error {
     /// not known can have any labels, so do not treat it as one without labels.
     #[error("not known: {0}")]
     NotKnown(Arc<str>),
+    /// The cache does not follow the server, for this reason. See
+    /// [`Cache::owner_of_ip`](crate::Cache::owner_of_ip).
+    #[error("the cache of pods is stale: {0}")]
+    Stale(Box<Error>),
+    /// The last pod with the address has finished, lost its sandbox, or left.
+    #[error("the last pod with this IP has released it")]
+    AddressReleased,
+    /// Several pods show the address, or pods on the host's network share it with the node.
+    #[error("this IP does not identify one pod, because other pods or the node have it, too")]
+    AddressShared,
+    /// No pod of the cache has the address.
+    #[error("no pod has this IP")]
+    NoOwner,
     /// It is not known whether a cgroup belongs to a pod. See [`Origin::Unknown`](crate::Origin::Unknown).
     #[error("the cgroup is not known; it may have been removed before the server saw it")]
     UnknownCgroup,
@@ -80,7 +93,11 @@ impl Error {
                 Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented
             ),
             Self::Unsupported | Self::NoContainers | Self::NoMetadata | Self::HiddenFields { .. } => true,
+            Self::Stale(reason) => reason.is_refusal(),
             Self::NotSynced
+            | Self::AddressReleased
+            | Self::AddressShared
+            | Self::NoOwner
             | Self::OnlyStaticPods
             | Self::MetadataStale(_)
             | Self::NotKnown(_)
@@ -118,9 +135,9 @@ fn describe(status: &Status) -> String {
 fn advice(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::PermissionDenied => {
-            "run as root, or admit the agent: in the chart of pods-api with helm upgrade \
+            "admit the agent: in the chart of pods-api with helm upgrade \
              --reset-then-reuse-values --set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and \
-             otherwise with --socket-mode and --allow of the server"
+             otherwise with --accounts-dir and --socket-mode 0666 of the server"
         }
         _ => "check that pods-api runs, and that this directory is mounted",
     }

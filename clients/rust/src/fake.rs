@@ -20,8 +20,8 @@ use crate::containers::StoreWriter;
 use crate::k8s::io::api::core::v1::{ContainerStatus, PodIp};
 use crate::metadata::KindState;
 use crate::rule::HiddenFields;
-use crate::writer::CacheWriter;
-use crate::{Cache, Container, ContainerCache, Error, ObjectMetadata, Options, Pod};
+use crate::writer::{CacheState, CacheWriter};
+use crate::{Cache, Container, ContainerCache, Error, ObjectMetadata, Options, Pod, PodExt as _};
 
 /// Changes a fake cache. When a method returns, the cache and its streams of changes have the change.
 #[derive(Debug, Clone)]
@@ -33,9 +33,13 @@ pub struct Writer(CacheWriter);
 pub struct PodBuilder(Pod);
 
 impl Writer {
-    /// Adds a pod, or replaces the one that has the same UID.
+    /// Adds a pod, or replaces the one that has the same UID. As in every cache, each state gets a resource
+    /// version of its own.
     pub fn put(&self, pod: Pod) {
+        let uid = pod.uid().to_owned();
+        self.0.state.update_metadata(|cache| tell_by_name(cache, &pod));
         self.0.put(pod.into());
+        self.0.state.update_metadata(|cache| forget(cache, &uid));
     }
 
     /// Deletes a pod. As in every cache, the methods that find one pod still find it for two minutes.
@@ -50,33 +54,39 @@ impl Writer {
 
     /// Adds a namespace, or replaces the one that has the same name. Start with [`ObjectMetadata::default`].
     ///
-    /// If the replaced one has another UID, its deleted and terminating pods keep it in
-    /// [`Cache::namespace_of`]. Running static pods get the new one, and other pods have none.
+    /// In [`Cache::namespace_of`], a pod keeps the first namespace of its name that the cache has together with
+    /// it, and only a running static pod moves to one with another UID. If a pod gets its namespace here, the
+    /// readers get a change of the pod.
     pub fn put_namespace(&self, namespace: ObjectMetadata) {
-        self.0.state.update_metadata(|metadata, pods| metadata.put(ObjectKind::Namespace, namespace, pods));
+        self.0.state.update_metadata(|cache| {
+            cache.store.metadata.put(ObjectKind::Namespace, namespace);
+            tell_all_by_name(cache);
+        });
     }
 
     /// Deletes a namespace. As in every cache, it stays as long as the cache has one of its pods.
     pub fn delete_namespace(&self, name: &str) {
-        self.0.state.update_metadata(|metadata, _| metadata.remove(ObjectKind::Namespace, name));
+        self.0.state.update_metadata(|cache| cache.store.metadata.remove(ObjectKind::Namespace, name));
     }
 
     /// Sets the Node.
     pub fn put_node(&self, node: ObjectMetadata) {
-        self.0.state.update_metadata(|metadata, pods| metadata.put(ObjectKind::Node, node, pods));
+        self.0.state.update_metadata(|cache| cache.store.metadata.put(ObjectKind::Node, node));
     }
 
     /// Sets the cluster's UID.
     pub fn set_cluster_uid(&self, uid: &str) {
-        self.0.state.update_metadata(|metadata, _| metadata.set_cluster_uid(uid));
+        self.0.state.update_metadata(|cache| cache.store.metadata.set_cluster_uid(uid));
     }
 
     /// Makes the namespaces and the Node stale for this reason, or current again with `None`. A reason with
     /// the code `PermissionDenied` is a denial by the access rule, after which they are not known.
     pub fn set_metadata_stale(&self, reason: Option<Error>) {
-        self.0.state.update_metadata(|metadata, _| {
+        self.0.state.update_metadata(|cache| {
+            let metadata = &mut cache.store.metadata;
             metadata.set_states(&reason.map_or(KindState::Current, KindState::after));
             metadata.first_answer.send_replace(None);
+            tell_all_by_name(cache);
         });
     }
 }
@@ -142,6 +152,30 @@ pub fn cache(pods: impl IntoIterator<Item = Pod>) -> (Cache, Writer) {
     let writer = Writer(writer);
     writer.set_metadata_stale(None);
     (cache, writer)
+}
+
+/// Plays a server whose read returns the namespace that has the pod's name now.
+fn tell_by_name(cache: &mut CacheState, pod: &Pod) {
+    let metadata = &cache.store.metadata;
+    if matches!(metadata.namespace_state(), KindState::Current)
+        && let Some(named) = metadata.at_server(pod.namespace()).cloned()
+    {
+        cache.tell(&[pod.uid().to_owned()], Some(&named));
+    }
+}
+
+/// Like [`tell_by_name`], for all pods that are not deleted.
+fn tell_all_by_name(cache: &mut CacheState) {
+    for pod in cache.store.pods().collect::<Vec<_>>() {
+        tell_by_name(cache, &pod);
+        forget(cache, pod.uid());
+    }
+}
+
+/// Lets the namespace of a pod end with the pod. No server will say so later.
+fn forget(cache: &mut CacheState, uid: &str) {
+    let (metadata, pods) = cache.store.metadata_with_pods();
+    metadata.of_pods.forget(uid, pods);
 }
 
 /// Changes the containers of a unit test, as a [`Writer`] does for the pods.

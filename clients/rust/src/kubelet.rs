@@ -71,6 +71,12 @@ pub(crate) fn is_static(pod: &Pod) -> bool {
     pod.annotations().get("kubernetes.io/config.source").is_some_and(|source| source != "api")
 }
 
+/// Recognizes a static pod without the annotation, which a field mask can remove. The kubelet gives it a hash
+/// of 32 digits as its UID, unless the manifest has one. The UIDs of the API server have dashes.
+pub(crate) fn has_uid_of_static_pod(uid: &str) -> bool {
+    uid.len() == 32 && uid.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+}
+
 #[cfg(test)]
 mod tests {
     use EventType::{Added, Deleted, Modified};

@@ -40,6 +40,7 @@
 
 #![forbid(unsafe_code)]
 
+mod addresses;
 mod cache;
 mod changes;
 mod client;

@@ -2,6 +2,7 @@
 
 mod pod_namespaces;
 mod store;
+mod view;
 mod writer;
 
 use std::future::poll_fn;
@@ -14,6 +15,7 @@ use futures_core::Stream;
 pub(crate) use self::pod_namespaces::CachedPods;
 use self::store::Objects;
 pub(crate) use self::store::{KindState, MetadataStore};
+use self::view::MetadataView;
 #[cfg(test)]
 pub(crate) use self::writer::CallReader;
 pub(crate) use self::writer::follow;
@@ -39,8 +41,6 @@ pub enum MetadataChange {
 #[must_use]
 pub struct MetadataChanges {
     cache: Cache,
-    /// What the reader has got.
-    known: Objects,
     number: u64,
 }
 
@@ -49,8 +49,13 @@ impl Cache {
     /// [`Options::with_namespaces`](crate::Options::with_namespaces).
     ///
     /// A namespace can be deleted and created again, for another tenant. An old pod then gives the old
-    /// namespace or an error, but never the new one. A running static pod has the namespace that has its name
-    /// now, and so can a pod whose namespace was removed by force.
+    /// namespace or an error, but never the new one. Only a running static pod has the namespace that has its
+    /// name now. If its manifest sets the UID, that needs the annotation `kubernetes.io/config.source` in
+    /// [`Options::fields`](crate::Options::fields).
+    ///
+    /// The server asks the API server for the namespace of each new pod. So it is not known at first, nor
+    /// while those requests fail. A reader of [`changes`](Self::changes) gets the pod, or a change of it, when
+    /// it becomes known.
     ///
     /// # Errors
     ///
@@ -64,7 +69,7 @@ impl Cache {
     /// [`namespace_of`](Self::namespace_of).
     ///
     /// A namespace stays as long as the cache has one of its pods, also a deleted one. The first pod of a
-    /// namespace can arrive a moment before it.
+    /// namespace can arrive before it, also if `namespace_of` knows it already.
     ///
     /// # Errors
     ///
@@ -105,7 +110,9 @@ impl Cache {
         let mut state = self.state.write();
         let number = state.next_number;
         state.next_number += 1;
-        MetadataChanges { cache: self.clone(), known: Objects::default(), number }
+        let metadata = &mut state.store.metadata;
+        metadata.views.insert(number, MetadataView::new(&metadata.objects));
+        MetadataChanges { cache: self.clone(), number }
     }
 }
 
@@ -117,55 +124,35 @@ impl MetadataChanges {
 
     /// Returns the next change, if one waits.
     pub fn try_recv(&mut self) -> Option<MetadataChange> {
-        self.known.next_change(&self.cache.state.read().store.metadata.objects)
+        self.with_view(MetadataView::next_change)
     }
 
-    fn poll(&mut self, context: &Context<'_>) -> Poll<MetadataChange> {
+    fn poll(&self, context: &Context<'_>) -> Poll<MetadataChange> {
+        self.with_view(|view, current| {
+            if let Some(change) = view.next_change(current) {
+                return Poll::Ready(change);
+            }
+            view.reader = Some(context.waker().clone());
+            Poll::Pending
+        })
+    }
+
+    fn with_view<T>(&self, read: impl FnOnce(&mut MetadataView, &Objects) -> T) -> T {
         let metadata = &mut self.cache.state.write().store.metadata;
-        if let Some(change) = self.known.next_change(&metadata.objects) {
-            return Poll::Ready(change);
-        }
-        metadata.readers.insert(self.number, context.waker().clone());
-        Poll::Pending
+        read(metadata.views.get_mut(&self.number).expect("each reader has a view"), &metadata.objects)
     }
 }
 
 impl Stream for MetadataChanges {
     type Item = MetadataChange;
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.poll(context).map(Some)
     }
 }
 
 impl Drop for MetadataChanges {
     fn drop(&mut self) {
-        self.cache.state.write().store.metadata.readers.remove(&self.number);
-    }
-}
-
-impl Objects {
-    /// Takes over one difference from the `current` objects, and returns it.
-    fn next_change(&mut self, current: &Self) -> Option<MetadataChange> {
-        let known = self;
-        if known.cluster_uid != current.cluster_uid {
-            known.cluster_uid.clone_from(&current.cluster_uid);
-            return Some(MetadataChange::ClusterUid(known.cluster_uid.clone()));
-        }
-        if known.node.as_ref().map(Arc::as_ptr) != current.node.as_ref().map(Arc::as_ptr) {
-            known.node.clone_from(&current.node);
-            return Some(MetadataChange::Node(known.node.clone()));
-        }
-
-        let differs = |name: &&String| {
-            known.namespaces.get(*name).map(Arc::as_ptr) != current.namespaces.get(*name).map(Arc::as_ptr)
-        };
-        let name = current.namespaces.keys().chain(known.namespaces.keys()).filter(differs).min()?.clone();
-        let namespace = current.namespaces.get(&name).cloned();
-        match &namespace {
-            Some(namespace) => known.namespaces.insert(name.clone(), namespace.clone()),
-            None => known.namespaces.remove(&name),
-        };
-        Some(MetadataChange::Namespace(name, namespace))
+        self.cache.state.write().store.metadata.views.remove(&self.number);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use prost::Message as _;
@@ -55,6 +56,10 @@ pub trait PodExt: sealed::Sealed {
     fn labels(&self) -> &BTreeMap<String, String>;
     /// `metadata.annotations`.
     fn annotations(&self) -> &BTreeMap<String, String>;
+
+    /// The pod IPs that the pod has in this state. The status of a pod that has finished or lost its sandbox
+    /// still shows the IPs that it has released. A pod on the host's network has none of its own.
+    fn held_ips(&self) -> Vec<IpAddr>;
 
     /// The kind and the name of what runs the pod, such as `Deployment` and `web`. A pod without a
     /// controller, and a static pod, is its own workload. Needs `metadata.ownerReferences` and
@@ -112,6 +117,10 @@ impl PodExt for Pod {
 
     fn annotations(&self) -> &BTreeMap<String, String> {
         self.metadata.as_ref().map_or(&NONE, |metadata| &metadata.annotations)
+    }
+
+    fn held_ips(&self) -> Vec<IpAddr> {
+        crate::addresses::held(self).collect()
     }
 
     fn workload(&self) -> (&str, &str) {

@@ -37,12 +37,17 @@ impl Index {
     }
 }
 
+/// Without these, a pod that has lost its sandbox would count as the owner of its former address.
+const CONDITIONS: [&str; 2] = ["status.conditions.type", "status.conditions.status"];
+
 /// The fields that the cache needs and may not see.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HiddenFields {
     /// All of them.
     pub(crate) paths: Vec<String>,
     by_index: [Vec<&'static str>; Index::ALL.len()],
+    /// Those of [`Cache::owner_of_ip`](crate::Cache::owner_of_ip).
+    pub(crate) of_owner: Vec<&'static str>,
     /// Whether a terminating pod looks like any other.
     pub(crate) has_deletion_timestamp: bool,
     /// Whether each run of a container looks like the first.
@@ -63,6 +68,7 @@ impl HiddenFields {
             has_restart_counts: paths.iter().any(|path| path.ends_with(".restartCount")),
             paths,
             by_index: Index::ALL.map(|index| index.fields().iter().copied().filter(is_hidden).collect()),
+            of_owner: CONDITIONS.iter().chain(Index::Ip.fields()).copied().filter(is_hidden).collect(),
             has_deletion_timestamp: is_hidden(&"metadata.deletionTimestamp"),
         }
     }

@@ -1,15 +1,16 @@
 //! The pods of a cache and their indexes. No I/O and no locks.
 
 mod logs;
+mod owners;
 
 use std::borrow::Borrow;
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::hash::Hash;
+use std::hash::{BuildHasher as _, Hash};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::entry::{Entry, RETENTION, without_scheme};
+use crate::entry::{Entry, set_next_version, without_scheme};
 use crate::metadata::{CachedPods, MetadataStore};
 use crate::rule::HiddenFields;
 use crate::{Change, Error, Index, Match, Options, Pod, PodExt as _};
@@ -46,10 +47,12 @@ pub(crate) type DeletedPod = (Arc<Pod>, Instant);
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     uids: CachedPods,
-    /// Without the namespace, so that a read need not build a key.
-    names: Entries<String>,
+    /// By [`Store::name_key`].
+    names: Entries<u64>,
     containers: Entries<Arc<str>>,
     addresses: Entries<IpAddr>,
+    /// The number of pods on the host's network that show each address.
+    host_addresses: HashMap<IpAddr, usize>,
     /// The deleted pods, oldest first. They are still in the indexes, unless their UID has come back.
     deleted: VecDeque<Arc<Entry>>,
     retention: Retention,
@@ -75,23 +78,39 @@ impl Store {
         changes
     }
 
-    pub(crate) fn put(&mut self, pod: Arc<Pod>, now: Instant) -> Option<Change> {
+    pub(crate) fn put(&mut self, mut pod: Arc<Pod>, now: Instant) -> Option<Change> {
         self.evict(self.retention.pods, now);
-        let old = self.uids.get(pod.uid());
-        let change = match old.filter(|old| !old.is_deleted()) {
-            Some(old) if old.pod == pod => return None,
-            Some(old) => Change::Modified { old: old.pod.clone(), new: pod.clone() },
-            None => Change::Added(pod.clone()),
-        };
-        self.metadata.note_pod(&pod);
-        self.insert(pod);
-        Some(change)
+        let old = self.uids.get(pod.uid()).filter(|old| !old.is_deleted());
+        if old.is_some_and(|old| old.lend_version(&mut pod)) {
+            return None;
+        }
+        let old = old.map(|old| old.pod.clone());
+        set_next_version(&mut pod);
+        self.insert(pod.clone());
+        Some(match old {
+            Some(old) => Change::Modified { old, new: pod },
+            None => Change::Added(pod),
+        })
+    }
+
+    /// Gives a pod a new version. A reader that gets this change reads the pod's namespace again.
+    pub(crate) fn renew(&mut self, uid: &str) -> Option<Change> {
+        let old = self.uids.get(uid).filter(|old| !old.is_deleted())?.pod.clone();
+        let mut new = old.clone();
+        set_next_version(&mut new);
+        self.insert(new.clone());
+        Some(Change::Modified { old, new })
     }
 
     /// Adds the deleted pods of a sync. That is no change for the readers.
     pub(crate) fn add_deleted(&mut self, pods: Vec<DeletedPod>, now: Instant) {
-        for (pod, deleted_at) in pods {
-            if self.uids.get(pod.uid()).is_none_or(|old| old.is_deleted()) {
+        for (mut pod, deleted_at) in pods {
+            let old = self.uids.get(pod.uid());
+            if old.is_none_or(|old| old.is_deleted()) {
+                // Each sync repeats the deleted pods.
+                if !old.is_some_and(|old| old.lend_version(&mut pod)) {
+                    set_next_version(&mut pod);
+                }
                 let entry = self.insert(pod);
                 entry.deleted_at.get_or_init(|| deleted_at);
                 self.deleted.push_back(entry);
@@ -162,13 +181,17 @@ impl Store {
 
     fn set_indexed(&mut self, entry: &Arc<Entry>, is_present: bool) {
         self.metadata.count_pod(entry.pod.namespace(), is_present);
-        set(&mut self.names, entry.pod.name().to_owned(), entry, is_present);
+        let name = self.name_key(entry.pod.namespace(), entry.pod.name());
+        set(&mut self.names, name, entry, is_present);
         for container in &entry.containers {
             set(&mut self.containers, container.id.clone(), entry, is_present);
         }
-        for ip in entry.addresses() {
-            set(&mut self.addresses, ip, entry, is_present);
-        }
+        self.set_addresses_indexed(entry, is_present);
+    }
+
+    /// A hash, so that a read need not build a key. Pods with different names can have the same.
+    fn name_key(&self, namespace: &str, name: &str) -> u64 {
+        self.names.hasher().hash_one((namespace, name))
     }
 
     /// The pods that are not deleted, in the order of their UIDs.
@@ -186,7 +209,9 @@ impl Store {
 
     pub(crate) fn by_name(&self, namespace: &str, name: &str, now: Instant) -> Option<Match> {
         self.require(Index::Name)?;
-        let entries = || self.find(&self.names, name, now).filter(|entry| entry.pod.namespace() == namespace);
+        let key = self.name_key(namespace, name);
+        let has_name = |entry: &&Arc<Entry>| entry.pod.namespace() == namespace && entry.pod.name() == name;
+        let entries = || self.find(&self.names, &key, now).filter(has_name);
         if self.hidden.has_deletion_timestamp && entries().filter(|entry| !entry.is_deleted()).count() > 1 {
             return None;
         }
@@ -200,19 +225,6 @@ impl Store {
         let container = entry.containers.iter().find(|container| *container.id == *id)?.clone();
         let container_name = Some(container.name).filter(|name| !name.is_empty());
         Some(Match { container_id: Some(container.id), container_name, ..entry.to_match() })
-    }
-
-    pub(crate) fn by_ip(&self, ip: IpAddr, now: Instant) -> Option<Match> {
-        self.require(Index::Ip)?;
-        let ip = ip.to_canonical();
-        let entries = || self.find(&self.addresses, &ip, now);
-        let owners = || entries().filter(|entry| entry.released_for(now).is_none());
-        if let Some(owner) = owners().max_by_key(|entry| entry.rank()) {
-            return (owners().filter(|entry| entry.rank() == owner.rank()).count() == 1)
-                .then(|| owner.to_match());
-        }
-        let last = entries().rev().min_by_key(|entry| entry.released_for(now))?;
-        (last.released_for(now)? <= RETENTION).then(|| Match { is_address_released: true, ..last.to_match() })
     }
 
     fn find<'a, K, Q>(
@@ -236,8 +248,11 @@ fn is_current(pods: &CachedPods, entry: &Arc<Entry>) -> bool {
 
 fn set<K: Hash + Eq>(index: &mut Entries<K>, key: K, entry: &Arc<Entry>, is_present: bool) {
     let mut entries = index.remove(&key).unwrap_or_default();
-    entries.retain(|other| !Arc::ptr_eq(other, entry));
-    if is_present {
+    // A pod can have a key twice.
+    let is_indexed = entries.last().is_some_and(|last| Arc::ptr_eq(last, entry));
+    if !is_present {
+        entries.retain(|other| !Arc::ptr_eq(other, entry));
+    } else if !is_indexed {
         entries.push(entry.clone());
     }
     if !entries.is_empty() {

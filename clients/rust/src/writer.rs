@@ -1,7 +1,7 @@
 //! The state of a cache, and its one writer: the task that follows a watch, or a test.
 
 use std::collections::HashMap;
-use std::mem::take;
+use std::mem::{discriminant, take};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use tokio::sync::{Notify, watch};
@@ -10,11 +10,11 @@ use tokio::time::timeout_at;
 use crate::changes::ChangeQueue;
 use crate::entry::now;
 use crate::kubelet::is_static;
-use crate::metadata::{CachedPods, MetadataStore};
+use crate::metadata::KindState;
 use crate::rule::HiddenFields;
 use crate::store::{DeletedPod, Store};
 use crate::waiting::WaitingPods;
-use crate::{Change, Error, Event, Index, Options, Pod, PodExt as _, Watch};
+use crate::{Change, Error, Event, Index, ObjectMetadata, Options, Pod, PodExt as _, Watch};
 
 #[derive(Debug)]
 pub(crate) struct SharedState {
@@ -63,11 +63,12 @@ impl SharedState {
     }
 
     /// Changes the namespaces or the Node, and passes on the pods that have waited for that.
-    pub(crate) fn update_metadata(&self, update: impl FnOnce(&mut MetadataStore, &CachedPods)) {
+    pub(crate) fn update_metadata(&self, update: impl FnOnce(&mut CacheState)) {
         let mut state = self.write();
-        let (metadata, pods) = state.store.metadata_with_pods();
-        update(metadata, pods);
-        state.release_waiting();
+        let before = state.store.metadata.namespace_state().clone();
+        update(&mut state);
+        state.note_namespace_state(&before);
+        state.release_overdue();
     }
 
     /// Passes on each pod that has waited long enough. Never returns.
@@ -80,12 +81,52 @@ impl SharedState {
                 }
                 None => self.pod_waits.notified().await,
             }
-            self.write().release_waiting();
+            self.write().release_overdue();
         }
     }
 }
 
 impl CacheState {
+    /// Notes what the server has said about the namespace of these pods, and passes it on to the readers.
+    pub(crate) fn tell(&mut self, pods: &[String], namespace: Option<&Arc<ObjectMetadata>>) {
+        if let Some(namespace) = namespace {
+            self.store.metadata.of_pods.update(namespace);
+        }
+        for uid in pods {
+            let (metadata, cached) = self.store.metadata_with_pods();
+            let has_got_namespace = metadata.of_pods.tell(uid, namespace, cached);
+            if let Some(pod) = self.waiting.get(uid).cloned() {
+                self.release_unless_expecting(&pod);
+            } else if has_got_namespace {
+                self.renew_if_namespace_is_known(uid);
+            }
+        }
+    }
+
+    /// Passes on to the readers what follows from a new state of the namespaces.
+    fn note_namespace_state(&mut self, before: &KindState) {
+        if discriminant(self.store.metadata.namespace_state()) == discriminant(before) {
+            return;
+        }
+        if matches!(before, KindState::Forbidden(_)) {
+            // The server tells the namespaces of pods before it says that the refusal has ended.
+            for pod in self.store.pods().collect::<Vec<_>>() {
+                self.renew_if_namespace_is_known(pod.uid());
+            }
+        }
+        for pod in self.waiting.all() {
+            self.release_unless_expecting(&pod);
+        }
+    }
+
+    fn renew_if_namespace_is_known(&mut self, uid: &str) {
+        if self.store.metadata.namespace_of(uid).is_ok()
+            && let Some(change) = self.store.renew(uid)
+        {
+            self.report(&change);
+        }
+    }
+
     /// Adds a change to the queues, unless its pod waits.
     fn report(&mut self, change: &Change) {
         match change {
@@ -106,12 +147,24 @@ impl CacheState {
         }
     }
 
-    fn release_waiting(&mut self) {
-        let released = self.waiting.release(|pod| self.store.metadata.expects_namespace_of(pod), now());
+    fn release(&mut self, pod: &Arc<Pod>) {
+        self.waiting.remove(pod);
         for queue in self.queues.values_mut() {
-            for pod in &released {
-                queue.push(Change::Added(pod.clone()));
-            }
+            queue.push(Change::Added(pod.clone()));
+        }
+    }
+
+    fn release_unless_expecting(&mut self, pod: &Arc<Pod>) {
+        if !self.store.metadata.expects_namespace_of(pod) {
+            self.release(pod);
+        }
+    }
+
+    fn release_overdue(&mut self) {
+        while let Some(pod) = self.waiting.overdue(now()) {
+            self.release(&pod);
+        }
+        for queue in self.queues.values_mut() {
             self.waiting.check_initial_pods(queue);
         }
     }
@@ -214,7 +267,7 @@ impl CacheWriter {
         for change in update(&mut state.store) {
             state.report(&change);
         }
-        state.release_waiting();
+        state.release_overdue();
         if state.waiting.next_due().is_some() {
             self.state.pod_waits.notify_one();
         }

@@ -246,6 +246,7 @@ fn quotes_in_the_documentation_are_lines_of_the_programs() {
                 "go/address/main.go",
                 "go/address/main_test.go",
                 "go/backends/main.go",
+                "go/ipset/main.go",
                 "go/lookup/main.go",
                 "../shipper/main.go",
                 "../shipper/attributes/attributes.go",

@@ -35,6 +35,8 @@ func main() {
 		case "ip":
 			found, _ = pods.ByIP(netip.MustParseAddr(key))
 			err = pods.CheckIndex(podsapi.IndexIP)
+		case "owner":
+			found.Pod, err = pods.OwnerOfIP(netip.MustParseAddr(key))
 		case "container":
 			found, _ = pods.ByContainerID(key)
 			err = pods.CheckIndex(podsapi.IndexContainerID)

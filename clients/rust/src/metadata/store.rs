@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::task::Waker;
 
 use pods_api_proto::podsapi::v1::ObjectKind;
 use tokio::sync::watch;
 
-use super::pod_namespaces::{CachedPods, PodNamespaces};
+use super::pod_namespaces::{PodNamespaces, Told};
+use super::view::MetadataView;
 use crate::{Error, ObjectMetadata, Options, Pod, PodExt as _};
 
 const NOT_SENT: &str = "the server has not sent the namespaces and the Node yet";
@@ -33,16 +33,13 @@ pub(crate) struct MetadataStore {
     /// The same for the Node, which stays for all pods.
     is_node_removed: bool,
     pub(crate) of_pods: PodNamespaces,
-    /// Whether the server tells the namespace of each pod. Otherwise, as in a fake cache, a pod gets the first
-    /// namespace of its name that the cache sees with it.
-    are_told_by_server: bool,
     /// [`UNDECIDED`]. It is made in advance, so that a read allocates nothing.
     undecided: Arc<str>,
     /// Tells the wait for the first sync why it waits. `None` once the server has sent the objects, or has
     /// refused to.
     pub(crate) first_answer: watch::Sender<Option<Error>>,
-    /// The readers that wait for a change, by their numbers.
-    pub(super) readers: HashMap<u64, Waker>,
+    /// What each reader knows, by its number.
+    pub(super) views: HashMap<u64, MetadataView>,
 }
 
 #[derive(Debug, Default)]
@@ -89,10 +86,20 @@ impl MetadataStore {
         self.objects.namespaces.get(name).cloned().ok_or_else(|| self.of_namespaces.not_known())
     }
 
-    pub(super) fn namespace_of(&self, pod: &str) -> Result<Arc<ObjectMetadata>, Error> {
+    /// The namespace that the server has by this name.
+    pub(crate) fn at_server(&self, name: &str) -> Option<&Arc<ObjectMetadata>> {
+        self.objects.namespaces.get(name).filter(|_| !self.removed.contains(name))
+    }
+
+    pub(crate) fn namespace_state(&self) -> &KindState {
+        &self.of_namespaces.state
+    }
+
+    pub(crate) fn namespace_of(&self, pod: &str) -> Result<Arc<ObjectMetadata>, Error> {
         match (&self.of_namespaces.state, self.of_pods.get(pod)) {
-            (KindState::Forbidden(_), _) | (_, None) => Err(self.of_namespaces.not_known()),
-            (_, Some(own)) => own.object.clone().ok_or_else(|| Error::NotKnown(self.undecided.clone())),
+            (KindState::Forbidden(_), _) | (_, Told::Nothing) => Err(self.of_namespaces.not_known()),
+            (_, Told::Unknown) => Err(Error::NotKnown(self.undecided.clone())),
+            (_, Told::Namespace(namespace)) => Ok(namespace.clone()),
         }
     }
 
@@ -102,7 +109,7 @@ impl MetadataStore {
             // The access rule can hide the name.
             _ if pod.namespace().is_empty() => false,
             KindState::Awaited => true,
-            KindState::Current => self.of_pods.get(pod.uid()).is_none(),
+            KindState::Current => matches!(self.of_pods.get(pod.uid()), Told::Nothing),
             _ => false,
         }
     }
@@ -139,10 +146,12 @@ impl MetadataStore {
             self.objects.node = None;
             self.is_node_removed = false;
         } else {
-            self.objects.namespaces.clear();
+            for name in self.objects.namespaces.keys().cloned().collect::<Vec<_>>() {
+                self.set_namespace(&name, None);
+            }
             self.objects.cluster_uid = None;
             self.removed.clear();
-            self.of_pods.clear();
+            self.of_pods = PodNamespaces::default();
         }
         self.wake_readers();
     }
@@ -176,12 +185,7 @@ impl MetadataStore {
         self.first_answer.send_replace(self.problem());
     }
 
-    pub(crate) fn put(&mut self, kind: ObjectKind, object: ObjectMetadata, pods: &CachedPods) {
-        self.store(kind, object);
-        self.assign_all_by_name(pods);
-    }
-
-    fn store(&mut self, kind: ObjectKind, object: ObjectMetadata) {
+    pub(crate) fn put(&mut self, kind: ObjectKind, object: ObjectMetadata) {
         if kind == ObjectKind::Node {
             self.is_node_removed = false;
             if self.objects.node.as_deref() != Some(&object) {
@@ -189,13 +193,24 @@ impl MetadataStore {
             }
         } else {
             self.removed.remove(&object.name);
-            if self.objects.namespaces.get(&object.name).map(Arc::as_ref) != Some(&object) {
-                let object = Arc::new(object);
-                self.of_pods.update(&object);
-                self.objects.namespaces.insert(object.name.clone(), object);
-            }
+            let namespace = match self.objects.namespaces.get(&object.name) {
+                Some(known) if **known == object => known.clone(),
+                _ => Arc::new(object),
+            };
+            self.of_pods.update(&namespace);
+            self.set_namespace(&namespace.name, Some(&namespace));
         }
         self.wake_readers();
+    }
+
+    fn set_namespace(&mut self, name: &str, namespace: Option<&Arc<ObjectMetadata>>) {
+        match namespace {
+            Some(namespace) => self.objects.namespaces.insert(name.to_owned(), namespace.clone()),
+            None => self.objects.namespaces.remove(name),
+        };
+        for view in self.views.values_mut() {
+            view.note(name, namespace);
+        }
     }
 
     /// Removes an object, or marks it if it stays for pods.
@@ -206,7 +221,7 @@ impl MetadataStore {
         } else if self.pods.contains_key(name) {
             self.removed.insert(name.to_owned());
         } else {
-            self.objects.namespaces.remove(name);
+            self.set_namespace(name, None);
         }
         self.wake_readers();
     }
@@ -222,7 +237,7 @@ impl MetadataStore {
             self.remove(kind, name);
         }
         for object in listed.into_values() {
-            self.store(kind, object);
+            self.put(kind, object);
         }
     }
 
@@ -230,51 +245,6 @@ impl MetadataStore {
     pub(crate) fn set_cluster_uid(&mut self, uid: &str) {
         self.objects.cluster_uid = (!uid.is_empty()).then(|| uid.into());
         self.wake_readers();
-    }
-
-    /// Notes what the server has said about the namespace of these pods.
-    pub(super) fn tell(&mut self, pods: Vec<String>, namespace: Option<ObjectMetadata>) {
-        let namespace = namespace.map(|told| match self.objects.namespaces.get(&told.name) {
-            Some(named) if named.uid == told.uid => named.clone(),
-            _ => told.into(),
-        });
-        for pod in pods {
-            self.of_pods.tell(pod, namespace.clone());
-        }
-    }
-
-    pub(super) fn set_told_by_server(&mut self, are_told: bool, pods: &CachedPods) {
-        self.are_told_by_server = are_told;
-        self.assign_all_by_name(pods);
-    }
-
-    /// Notes a pod that is new or has changed.
-    pub(crate) fn note_pod(&mut self, pod: &Pod) {
-        if self.assigns_by_name() {
-            self.assign_by_name(pod);
-        }
-    }
-
-    /// An outdated namespace can be an earlier one of the same name.
-    fn assigns_by_name(&self) -> bool {
-        !self.are_told_by_server && matches!(self.of_namespaces.state, KindState::Current)
-    }
-
-    fn assign_all_by_name(&mut self, pods: &CachedPods) {
-        if !self.assigns_by_name() {
-            return;
-        }
-        for entry in pods.values().filter(|entry| !entry.is_deleted()) {
-            self.assign_by_name(&entry.pod);
-        }
-    }
-
-    fn assign_by_name(&mut self, pod: &Pod) {
-        if let Some(named) = self.objects.namespaces.get(pod.namespace())
-            && !self.removed.contains(pod.namespace())
-        {
-            self.of_pods.assign(pod, named);
-        }
     }
 
     /// Notes that the cache has one pod more or less in a namespace.
@@ -298,7 +268,7 @@ impl MetadataStore {
     }
 
     fn wake_readers(&mut self) {
-        for (_, reader) in self.readers.drain() {
+        for reader in self.views.values_mut().filter_map(|view| view.reader.take()) {
             reader.wake();
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use pods_api_proto::podsapi::v1::kind_status::State;
 use pods_api_proto::podsapi::v1::metadata_client::MetadataClient;
@@ -9,10 +10,10 @@ use pods_api_proto::podsapi::v1::metadata_event::Type;
 use pods_api_proto::podsapi::v1::{KindStatus, MetadataEvent, ObjectKind, WatchMetadataRequest};
 use tonic::Status;
 
-use super::{CachedPods, KindState, MetadataStore};
+use super::KindState;
 use crate::connector::{Connector, Purpose};
 use crate::watch::configure;
-use crate::writer::SharedState;
+use crate::writer::{CacheState, SharedState};
 use crate::{Error, ObjectMetadata, Options, stream_call};
 
 /// Applies the events of one call.
@@ -28,7 +29,7 @@ pub(crate) async fn follow(state: &SharedState, options: &Options) {
     let connector = Connector::new(options, Purpose::Watch);
     let failed = |error: Error| {
         let last = state.read().store.metadata.problem();
-        state.update_metadata(|metadata, _| metadata.fail(&error));
+        state.update_metadata(|cache| cache.store.metadata.fail(&error));
         if error.is_news_after(last.as_ref()) {
             warn(&error);
         }
@@ -56,13 +57,14 @@ async fn call(state: &SharedState, options: &Options, connector: &Connector) -> 
         if let Some(problem) = event.status.as_ref().and_then(|status| state_of(status).problem()) {
             warn(&problem);
         }
-        state.update_metadata(|metadata, pods| reader.apply(event, metadata, pods));
+        state.update_metadata(|cache| reader.apply(event, cache));
     }
     Err(Error::Call(Status::unavailable("the server has ended the watch")))
 }
 
 impl CallReader {
-    pub(crate) fn apply(&mut self, event: MetadataEvent, metadata: &mut MetadataStore, pods: &CachedPods) {
+    pub(crate) fn apply(&mut self, event: MetadataEvent, cache: &mut CacheState) {
+        let (metadata, pods) = cache.store.metadata_with_pods();
         let initial = self.initial.get_or_insert_with(|| {
             // This call tells again which pods the server has.
             metadata.of_pods.forget_all(pods);
@@ -81,9 +83,18 @@ impl CallReader {
             (Type::Removed, Some(object), Some(listed)) => {
                 listed.remove(&object.name);
             }
-            (Type::Updated, Some(object), None) => metadata.put(kind, object, pods),
+            (Type::Updated, Some(object), None) => metadata.put(kind, object),
             (Type::Removed, Some(object), None) => metadata.remove(kind, &object.name),
-            (Type::PodNamespace, object, _) => metadata.tell(event.pod_uids, object),
+            (Type::PodNamespace, None, _) => cache.tell(&event.pod_uids, None),
+            (Type::PodNamespace, Some(told), listed) => {
+                // If this call has sent the namespace by its name, that has its state.
+                let named = match listed {
+                    Some(listed) => listed.get(&told.name).cloned().map(Arc::new),
+                    None => metadata.at_server(&told.name).cloned(),
+                };
+                let namespace = named.filter(|named| named.uid == told.uid).unwrap_or_else(|| told.into());
+                cache.tell(&event.pod_uids, Some(&namespace));
+            }
             (Type::PodForgotten, ..) => {
                 for pod in &event.pod_uids {
                     metadata.of_pods.forget(pod, pods);
@@ -98,9 +109,6 @@ impl CallReader {
                     metadata.set_cluster_uid(&status.cluster_uid);
                 }
                 metadata.set_state(kind, state_of(&status));
-                if kind == ObjectKind::Namespace {
-                    metadata.set_told_by_server(status.has_pods, pods);
-                }
             }
             (Type::Unspecified | Type::Updated | Type::Removed, ..) => {}
         }

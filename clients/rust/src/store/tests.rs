@@ -86,7 +86,7 @@ fn deleted_pod_is_found_for_two_minutes_and_its_address_for_one() {
     assert_eq!(reads(&store, later), ["none"; 4]);
 
     // The UID of a static pod can come back. The end of its first life must not evict it.
-    assert_eq!(store.put(pod("a").into(), last), Some(Change::Added(pod("a").into())));
+    assert!(matches!(store.put(pod("a").into(), last), Some(Change::Added(_))));
     store.put(terminating("b").into(), later);
     assert_eq!(reads(&store, later), ["a", "a", "a main", "a"]);
     assert_eq!(store.by_name("other", "web", later), None);
@@ -131,23 +131,13 @@ fn hidden_fields_never_lead_to_a_wrong_pod() {
 }
 
 #[test]
-fn pod_without_its_sandbox_does_not_compete_for_its_address() {
-    use crate::fake::{self, PodBuilder};
-    use crate::k8s::io::api::core::v1::PodCondition;
-
-    let ip = "10.0.0.7".parse().unwrap();
-    let [mut lost, next] =
-        ["lost", "next"].map(|name| PodBuilder::new("shop", name).ip(ip).container("c", name).build());
-    let (kind, status) = (Some("PodReadyToStartContainers".into()), Some("False".into()));
-    lost.status.as_mut().unwrap().conditions.push(PodCondition {
-        r#type: kind,
-        status,
-        ..Default::default()
-    });
-    let (pods, writer) = fake::cache([lost]);
-    assert!(pods.by_ip(ip).unwrap().is_address_released);
-    writer.put(next.clone());
-    assert_eq!(pods.by_ip(ip), Some(Match::new(next)));
+fn owner_of_an_address_needs_the_conditions() {
+    let (mut store, now) = (Store::default(), Instant::now());
+    store.set_hidden(&HiddenFields::of_rule("uid=0,fields=metadata+spec+status.podIPs+status.phase"));
+    store.put(pod("a").into(), now);
+    assert_eq!(show(store.by_ip(ADDRESS.into(), now)), "a");
+    let error = store.owner_of_ip(ADDRESS.into(), now).unwrap_err().to_string();
+    assert!(error.contains("add status.conditions.type+status.conditions.status to"), "{error}");
 }
 
 #[test]
@@ -177,8 +167,7 @@ fn namespace_stays_as_long_as_one_of_its_pods() {
 
     let (mut store, start) = (Store::new(&Options::default().with_namespaces()), Instant::now());
     store.put(pod("a").into(), start);
-    let (metadata, pods) = store.metadata_with_pods();
-    metadata.put(ObjectKind::Namespace, ObjectMetadata { name: "shop".into(), ..Default::default() }, pods);
+    store.metadata.put(ObjectKind::Namespace, ObjectMetadata { name: "shop".into(), ..Default::default() });
     store.metadata.remove(ObjectKind::Namespace, "shop");
     store.put(terminating("a").into(), start);
     store.remove("a", start);

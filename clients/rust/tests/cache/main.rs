@@ -156,6 +156,21 @@ async fn missing_server_is_no_refusal_and_the_error_says_what_to_do() {
 }
 
 #[tokio::test]
+async fn lookup_that_begins_without_a_server_waits_for_it() {
+    let server = FakeServer::start();
+    let [socket, later] = ["socket", "later"].map(|name| server.directory.path().join(name));
+    let client = Client::new(Options::default().socket(&later));
+    for wait in [Duration::ZERO, Duration::from_millis(1)] {
+        assert!(matches!(client.lookup(Key::Pid(1), wait).await, Err(Error::Connect { .. })));
+    }
+    let mut waiting = std::pin::pin!(client.lookup(Key::Pid(1), TIMEOUT));
+    assert!(timeout(Duration::from_millis(10), &mut waiting).await.is_err());
+    std::fs::rename(socket, later).unwrap();
+    // This server lacks the call.
+    assert!(matches!(waiting.await, Err(Error::Unsupported)));
+}
+
+#[tokio::test]
 async fn at_the_kubelet_only_a_sync_removes_a_pod_and_lookups_are_unsupported() {
     let mut server = FakeServer::start();
     server.is_kubelet = true;
@@ -166,7 +181,7 @@ async fn at_the_kubelet_only_a_sync_removes_a_pod_and_lookups_are_unsupported() 
     first.send(Modified, &pod("b", "forced"), 0).await;
     expect(&mut changes, &["add finished"]).await;
     let second = server.accept("0").await;
-    assert_eq!(cache.list(), [pod("a", "finished").into()]);
+    assert_eq!(cache.list().iter().map(|pod| pod.name()).collect::<Vec<_>>(), ["finished"]);
     assert!(cache.stale().is_none());
     second.sync(&[], 0).await;
     expect(&mut changes, &["delete finished"]).await;

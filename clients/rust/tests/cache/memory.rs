@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::net::Ipv4Addr;
 
 use pods_api_client::Cache;
+use pods_api_client::fake::{self, PodBuilder};
 use pods_api_client::k8s::io::api::core::v1::{ContainerStatus, PodIp};
 use pods_api_proto::v1alpha1::EventType;
 
@@ -74,4 +75,6 @@ async fn memory_is_flat_over_a_hundred_thousand_pods_and_reads_allocate_nothing(
         [cache.by_container_id(id), cache.by_ip(ip), cache.by_name("", id), cache.by_uid(id)]
     });
     assert!(found.iter().all(Option::is_some), "{found:?}");
+    let (cache, _) = fake::cache([PodBuilder::new("shop", "web").ip(ip).build()]);
+    without_allocation(|| cache.owner_of_ip(ip)).unwrap();
 }

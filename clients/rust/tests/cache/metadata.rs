@@ -31,12 +31,17 @@ fn updated(kind: ObjectKind, name: &str, tenant: &str) -> MetadataEvent {
     MetadataEvent { r#type: Type::Updated.into(), kind: kind.into(), object, ..Default::default() }
 }
 
+fn told(name: &str, tenant: &str, pod: &str) -> MetadataEvent {
+    let r#type = Type::PodNamespace.into();
+    MetadataEvent { r#type, pod_uids: vec![pod.into()], ..updated(Namespace, name, tenant) }
+}
+
 fn status(kind: ObjectKind, state: State, reason: &str, cluster_uid: &str) -> MetadataEvent {
     let status = KindStatus {
         state: state.into(),
         reason: reason.into(),
         cluster_uid: cluster_uid.into(),
-        has_pods: false,
+        has_pods: true,
     };
     MetadataEvent {
         r#type: Type::Status.into(),
@@ -86,6 +91,7 @@ async fn cache_follows_namespaces_and_the_node_over_a_lost_connection() {
     expect(&mut changes, &["node all"]).await;
     assert!(matches!(cache.wait_for_sync(Duration::ZERO).await, Err(Error::MetadataStale(_))));
     send(&call, [updated(Namespace, "other", "b"), updated(Namespace, "shop", "a")]).await;
+    send(&call, [told("shop", "a", "shop/web")]).await;
     send(&call, [status(Namespace, State::Current, "", "c1"), synced()]).await;
     cache.wait_for_sync(TIMEOUT).await.unwrap();
     assert!(cache.metadata_stale().is_none());
@@ -117,7 +123,7 @@ async fn cache_follows_namespaces_and_the_node_over_a_lost_connection() {
 #[tokio::test]
 async fn pods_work_if_namespaces_are_not_known() {
     for (reason, answer) in [
-        ("install pods-api 0.11.0", vec![Err(Status::unimplemented("unknown service"))]),
+        ("install pods-api 0.12.0", vec![Err(Status::unimplemented("unknown service"))]),
         ("add metadata", vec![Err(Status::permission_denied("add metadata"))]),
         ("grant list", vec![Ok(status(Namespace, State::Forbidden, "grant list", "")), Ok(synced())]),
     ] {
@@ -191,8 +197,8 @@ async fn denied_agent_works_once_it_is_admitted() {
     let pods = server.accept("0").await;
     pods.sync(&[PodBuilder::new("shop", "web").build()], 1).await;
     let call = server.metadata_calls.recv().await.unwrap();
-    send(&call, [updated(Namespace, "shop", "a"), status(Namespace, State::Current, "", "c1"), synced()])
-        .await;
+    send(&call, [updated(Namespace, "shop", "a"), told("shop", "a", "shop/web")]).await;
+    send(&call, [status(Namespace, State::Current, "", "c1"), synced()]).await;
     let added = timeout(TIMEOUT, changes.recv()).await.unwrap().unwrap();
     cache.wait_for_sync(TIMEOUT).await.unwrap();
     assert_eq!(*cache.namespace_of(added.pod()).unwrap(), object("shop", "a"));

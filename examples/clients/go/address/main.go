@@ -1,4 +1,4 @@
-// Prints the pod of an address.
+// Prints the pod that has an address now.
 package main
 
 import (
@@ -24,15 +24,17 @@ func main() {
 	if err := pods.WaitForSync(ctx); err != nil {
 		log.Fatal(err)
 	}
-	if err := pods.CheckIndex(podsapi.IndexIP); err != nil {
+	name, err := owner(pods, ip)
+	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(owner(pods, ip))
+	fmt.Println(name)
 }
 
-func owner(pods *podsapi.Cache, ip netip.Addr) string {
-	if found, ok := pods.ByIP(ip); ok && !found.AddressReleased {
-		return found.Pod.Namespace + "/" + found.Pod.Name
+func owner(pods *podsapi.Cache, ip netip.Addr) (string, error) {
+	pod, err := pods.OwnerOfIP(ip)
+	if err != nil {
+		return "", err
 	}
-	return "no pod"
+	return pod.Namespace + "/" + pod.Name, nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"net/netip"
 	"testing"
 
@@ -15,11 +16,11 @@ func TestDeletedPodNoLongerOwnsItsIP(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "1"},
 		Status:     corev1.PodStatus{PodIP: ip.String()},
 	})
-	if got := owner(pods, ip); got != "shop/web" {
-		t.Errorf("got %q", got)
+	if got, err := owner(pods, ip); got != "shop/web" {
+		t.Errorf("got %q and %v", got, err)
 	}
 	writer.Delete("1")
-	if got := owner(pods, ip); got != "no pod" {
-		t.Errorf("after the deletion, got %q", got)
+	if got, err := owner(pods, ip); !errors.Is(err, podsapi.ErrAddressReleased) {
+		t.Errorf("after the deletion, got %q and %v", got, err)
 	}
 }

@@ -50,6 +50,7 @@ pub(super) fn check_libraries(served: &mut ServedNode) {
     check_reads(served, &mut agents);
     check_selectors(served, &program);
     conversion::check_converted_pods(served);
+    conversion::check_update_is_rejected(served);
     served.kubectl(&["delete", "pod/converted", "--wait=false"]);
 
     // From here to the last step, the kubelet is left out, because its caches can be half a minute late.
@@ -98,6 +99,7 @@ fn check_reads(served: &ServedNode, agents: &mut [[LibraryAgent; 2]; 3]) {
         succeed(served.command("pods-api").args(["get", "containers", "web", "-o", "jsonpath={..pid}"]));
     for agent in agents.as_flattened_mut() {
         assert_eq!(agent.ask("ip", &ip), json!(["web", "", false]));
+        assert_eq!(agent.ask("owner", &ip), json!(["web", "", false]));
         assert_eq!(agent.ask("container", &id), json!(["web", "web", false]));
     }
     for agent in agents[..2].as_flattened_mut() {
@@ -172,6 +174,8 @@ fn cut(relay: JoinSet<()>, agents: &mut [LibraryAgent]) {
     drop(relay);
     for agent in agents {
         eventually("the cache to be stale", TIMEOUT, || agent.ask("list", "").is_string().then_some(()));
+        let owner = agent.ask("owner", "10.0.0.7").to_string();
+        assert!(owner.contains("the cache of pods is stale"), "{owner}");
     }
 }
 

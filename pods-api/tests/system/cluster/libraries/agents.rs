@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use pods_api_client::{Cache, Client, ContainerCache, Error, Index, Key, Options, PodExt as _};
+use pods_api_client::{Cache, Client, ContainerCache, Error, Index, Key, Match, Options, PodExt as _};
 use pods_api_testnode::Clients;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -64,6 +64,7 @@ async fn answer(cache: &Cache, client: &Client, question: &str, key: &str) -> Re
         }
         "rule" => return Ok(client.who_am_i().await?.rule.into()),
         "ip" => cache.check_index(Index::Ip).map(|()| cache.by_ip(key.parse().unwrap()))?,
+        "owner" => Some(Match::new(cache.owner_of_ip(key.parse().unwrap())?)),
         "container" => cache.check_index(Index::ContainerId).map(|()| cache.by_container_id(key))?,
         "await" => client.lookup(Key::Name("default", key), Duration::MAX).await?,
         "pid" => client.lookup(Key::Pid(key.parse().unwrap()), Duration::ZERO).await?,

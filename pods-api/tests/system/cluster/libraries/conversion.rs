@@ -1,5 +1,6 @@
 //! The Rust library converts its pods to those of kube-rs.
 
+use std::process::Stdio;
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -37,6 +38,20 @@ pub(super) fn check_converted_pods(served: &ServedNode) {
         });
         are_equal.then_some(())
     });
+}
+
+/// An update with a pod of a cache must not overwrite what has changed at the API server.
+pub(super) fn check_update_is_rejected(served: &ServedNode) {
+    let pods = Cache::start(Options::default().socket(served.node.path(SOCKET)));
+    Handle::current().block_on(pods.wait_for_sync(TIMEOUT)).unwrap();
+    let pod = pods.by_name("default", "web").unwrap().pod.to_json();
+    let mut update = served.command("kubectl");
+    update.args(["replace", "--raw=/api/v1/namespaces/default/pods/web", "--filename=-"]);
+    let mut update = update.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    serde_json::to_writer(update.stdin.take().unwrap(), &pod).unwrap();
+    let output = update.wait_with_output().unwrap();
+    let reason = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && reason.contains("pods-api-"), "{reason}");
 }
 
 /// Removes the differences that docs/libraries.md lists.
