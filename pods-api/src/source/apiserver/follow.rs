@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt as _, StreamExt as _};
 use kube_client::Client;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::api_pod::{ApiPod, pods_of_node};
-use super::node::{self, NodeFacts};
+use super::node::{self, NodeAnswer, NodeFacts};
 use super::sent::SentApiPods;
 use super::{ApiServerConfig, ApiServerReport};
 use crate::apiserver::{
@@ -106,14 +107,28 @@ impl<S: FnMut(Update)> PodSource<S> {
         let mut connection = None;
         let mut is_watching = false;
         let mut node_polls = std::future::pending().boxed();
+        let mut node_retries = stream::pending().boxed();
         loop {
             let event = match &connection {
-                Some(api) if is_watching => self.next_watch_event(reflector, api, &mut node_polls).await?,
+                Some(api) if is_watching => {
+                    let next = self.next_watch_event(reflector, api, &mut node_polls, &mut node_retries);
+                    let Some(event) = next.await? else {
+                        reflector.list_again();
+                        is_watching = false;
+                        continue;
+                    };
+                    event
+                }
                 _ => self.wait_for(reflector.next()).await?,
             };
 
             if let Event::Connected { requests, will_list } = event {
                 node_polls = self.node_polls(&requests);
+                node_retries = node::retries(
+                    requests.clone(),
+                    self.config.identity.clone(),
+                    self.config.node_name.clone(),
+                );
                 let api = connection.insert(requests);
                 self.prepare_connection(reflector, api, will_list).await?;
                 continue;
@@ -140,17 +155,34 @@ impl<S: FnMut(Update)> PodSource<S> {
 
     /// Waits for the next event of the open watch. Meanwhile drives the polls of the Node, and asks whether
     /// the API server works each time that the watch has been silent for [`PING_INTERVAL`].
+    ///
+    /// While the source lacks the Node, it also asks for that again. Returns `None` if the answer shows that
+    /// this may be another cluster.
     async fn next_watch_event(
         &mut self,
         reflector: &mut Reflector<ApiPod>,
         api: &Requests,
         node_polls: &mut BoxFuture<'static, Infallible>,
-    ) -> Result<Event<ApiPod>, ApiServerError> {
+        node_retries: &mut BoxStream<'static, NodeAnswer>,
+    ) -> Result<Option<Event<ApiPod>>, ApiServerError> {
+        let mut next_ping = std::pin::pin!(ping(api));
         loop {
             tokio::select! {
-                event = reflector.next() => return event,
+                event = reflector.next() => return event.map(Some),
                 never = &mut *node_polls => match never {},
-                works = ping(api) => self.report_database(works?),
+                works = &mut next_ping => {
+                    self.report_database(works?);
+                    next_ping.set(ping(api));
+                }
+                Some(answer) = node_retries.next(), if !self.has_node => {
+                    let outcome = self.apply_node_answer(answer);
+                    self.publish_report();
+                    match outcome {
+                        Ok(true) => return Ok(None),
+                        Ok(false) => {}
+                        Err(error) => tracing::debug!(%error, "cannot get the node's addresses"),
+                    }
+                }
             }
         }
     }
@@ -255,14 +287,20 @@ impl<S: FnMut(Update)> PodSource<S> {
     /// Gets the Node, which shows that the API server knows its name. Sends its readiness, and its addresses
     /// if they have changed. Returns whether the cluster may be another one than before.
     async fn read_node(&mut self, api: &Requests) -> Result<bool, ApiServerError> {
-        self.report.restriction = None;
-        self.has_node = false;
         let name = self.config.node_name.clone();
         let identity = self.config.identity.clone();
+        let answer = self.wait_for(node::get(api, &identity, &name)).await;
+        self.apply_node_answer(answer)
+    }
+
+    /// Applies the answer to a request for the Node. Returns whether the cluster may be another one than
+    /// before.
+    fn apply_node_answer(&mut self, answer: NodeAnswer) -> Result<bool, ApiServerError> {
+        self.report.restriction = None;
+        self.has_node = false;
         // Pods were listed for this name before, so an empty list would not mean that it is wrong.
         let is_name_known = self.report.is_synced() || self.config.saved_pods.is_some();
 
-        let answer = self.wait_for(node::get(api, &identity, &name)).await;
         if let Some(link) = &self.config.node_readiness {
             let readiness = answer.as_ref().map_or(NodeReadiness::Unread, |node| node.readiness);
             link.send(readiness);
@@ -284,6 +322,7 @@ impl<S: FnMut(Update)> PodSource<S> {
                 if is_name_known =>
             {
                 node_uid = Some(String::new());
+                let name = &self.config.node_name;
                 self.report.restriction = Some(format!("the cluster no longer has the node {name}"));
             }
             // The pods do not depend on the addresses, so go on, unless the API server asks for a pause.

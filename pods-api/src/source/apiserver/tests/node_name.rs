@@ -1,5 +1,7 @@
 //! Tests of the Node object: its addresses, and unknown nodes.
 
+use serde_json::json;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -59,6 +61,74 @@ async fn pods_are_served_without_the_permission_to_get_the_node() {
     let restriction = fixture.report().restriction.clone().unwrap();
     assert!(restriction.contains("not allowed to get nodes"), "{restriction}");
     assert!(fixture.store().addresses.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_of_the_node_ends_with_its_cause_while_the_watch_stays_open() {
+    let fixture = Fixture::start(|cluster| {
+        cluster.create("a");
+        cluster.set_node(NODE, &["10.0.0.7"]);
+        for (code, reason) in [(403, "Forbidden"), (500, "InternalError"), (403, "Forbidden")] {
+            cluster.refuse("/nodes/", code, reason);
+        }
+    });
+    fixture.eventually_equal().await;
+    assert!(fixture.report().restriction.is_some());
+    sleep(20 * SECOND).await;
+    assert_eq!(fixture.report().restriction, None);
+    assert_eq!(fixture.store().addresses.len(), 1);
+
+    sleep(100 * SECOND).await;
+    assert_eq!((fixture.server.count("/nodes/"), fixture.report().watches), (4, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_registers_again_is_found_without_a_new_pod() {
+    let fixture = Fixture::start(|cluster| cluster.create("a"));
+    fixture.eventually_equal().await;
+    fixture.server.change(|cluster| {
+        cluster.delete("nodes", NODE);
+        cluster.disrupt(Disruption::Close);
+    });
+    fixture.eventually("the missing Node", |fixture| fixture.report().restriction.is_some()).await;
+    sleep(10 * SECOND).await;
+    assert!(fixture.report().restriction.as_ref().unwrap().contains("no longer has the node"));
+
+    fixture.server.change(|cluster| cluster.set_node(NODE, &["10.0.0.9"]));
+    sleep(60 * SECOND).await;
+    assert_eq!(fixture.report().restriction, None);
+    assert_eq!(fixture.store().addresses.last().unwrap()[0].to_string(), "10.0.0.9");
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_for_a_refused_node_that_hangs_delays_no_pod() {
+    let fixture = Fixture::start(|cluster| {
+        cluster.create("a");
+        cluster.refuse("/nodes/", 403, "Forbidden");
+    });
+    fixture.eventually_equal().await;
+    fixture.server.change(|cluster| cluster.hanging = Some("/nodes/"));
+    fixture.eventually("the next request", |fixture| fixture.server.count("/nodes/") == 2).await;
+    fixture.server.change(|cluster| cluster.delete("pods", "a"));
+    sleep(SECOND).await;
+    assert!(fixture.store().pods.is_empty());
+
+    fixture.server.change(|cluster| cluster.hanging = None);
+    sleep(120 * SECOND).await;
+    assert_eq!((&fixture.report().restriction, fixture.report().watches), (&None, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_with_a_time_after_the_year_9999_has_its_addresses() {
+    let time = "10000-01-01T00:59:59Z";
+    let node = json!({
+        "metadata": {"name": NODE, "uid": "node-uid", "managedFields": [{"time": time}]},
+        "status": {"addresses": [{"type": "InternalIP", "address": "10.0.0.7"}],
+            "conditions": [{"type": "Ready", "status": "True", "lastHeartbeatTime": time}]},
+    });
+    let fixture = Fixture::start(|cluster| _ = cluster.put("nodes", node));
+    fixture.eventually_equal().await;
+    assert_eq!(fixture.store().addresses[0][0].to_string(), "10.0.0.7");
 }
 
 #[tokio::test(start_paused = true)]
