@@ -134,13 +134,13 @@ impl<'a> PodView<'a> {
             .any(|state| values_of(state, number::STATE_RUNNING).next().is_some())
     }
 
-    /// Whether the pod has had a container, and has no sandbox now.
+    /// Whether the pod has no ready sandbox. An IP in its status is then that of a sandbox which has ended.
     pub(crate) fn has_lost_sandbox(&self) -> bool {
         let is_lost = |condition| {
             text_of(condition, number::CONDITION_TYPE) == "PodReadyToStartContainers"
                 && text_of(condition, number::CONDITION_STATUS) == "False"
         };
-        values_of(self.status, number::STATUS_CONDITIONS).any(is_lost) && self.containers().next().is_some()
+        values_of(self.status, number::STATUS_CONDITIONS).any(is_lost)
     }
 
     fn read_metadata(&mut self, metadata: &'a [u8]) -> Result<(), DecodeError> {

@@ -129,11 +129,13 @@ fn address_of_a_pod_without_a_sandbox_belongs_to_the_next_pod() {
     let find = |pods: &[PodSketch]| find(pods, &Known::default(), &LookupKey::Ip([10, 0, 0, 5].into()));
     assert_eq!(find(&[finished("u1", 0), with_address("u2"), finished("u3", 0)]), found("u2", "", ""));
     assert_eq!(find(&[finished("u1", 9), finished("u2", 0), finished("u3", 9)]), found("u2", "", ""));
-    let mut stranded = with_address("u1").container_id("c");
-    stranded.has_sandbox = false;
-    assert_eq!(find(&[stranded.clone(), with_address("u2")]), found("u2", "", ""));
-    assert_eq!(find(&[stranded.clone(), finished("u2", 9)]), found("u2", "", ""));
-    assert_eq!(find(&[stranded]), found("u1", "", ""));
+    // The second pod has never had a container, for example because its image is missing.
+    for mut stranded in [with_address("u1").container_id("c"), with_address("u1")] {
+        stranded.has_sandbox = false;
+        assert_eq!(find(&[stranded.clone(), with_address("u2")]), found("u2", "", ""));
+        assert_eq!(find(&[stranded.clone(), finished("u2", 9)]), found("u2", "", ""));
+        assert_eq!(find(&[stranded]), found("u1", "", ""));
+    }
     assert_eq!(find(&[finished("u1", 601)]), Err("? pod with IP 10.0.0.5 not found".into()));
     let error = find(&[with_address("u1"), with_address("u2"), finished("u3", 0)]).unwrap_err();
     assert!(
