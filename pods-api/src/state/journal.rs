@@ -10,7 +10,7 @@
 
 use std::io::{self, Write};
 use std::path::Path;
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 use crc32fast::Hasher;
 
@@ -38,8 +38,8 @@ pub(crate) struct JournalWriter {
     name: String,
     pub(super) base: SavedFileId,
     length: u64,
-    /// When the first entry was written. Until then, the journal has no file.
-    pub(super) begun_at: Option<Instant>,
+    /// The journal gets its file with the first entry.
+    has_file: bool,
 }
 
 /// The entries that an earlier process has written, not checked yet.
@@ -68,7 +68,7 @@ impl JournalWriter {
     pub(crate) fn new(directory: &Path, file: &str, base: SavedFileId) -> io::Result<Self> {
         let name = journal_of(file);
         remove_file(directory, &name)?;
-        Ok(Self { name, base, length: FORMAT.len() as u64, begun_at: None })
+        Ok(Self { name, base, length: FORMAT.len() as u64, has_file: false })
     }
 
     /// Appends one entry, and returns its size.
@@ -82,15 +82,14 @@ impl JournalWriter {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
 
-        let has_file = self.begun_at.is_some();
-        if has_file {
+        if self.has_file {
             append_to_file(directory, &self.name, self.length, |file| write_entry(file, self.base, blocks))?;
         } else {
             replace_file(directory, &self.name, |file| {
                 file.write_all(FORMAT)?;
                 write_entry(file, self.base, blocks)
             })?;
-            self.begun_at = Some(Instant::now());
+            self.has_file = true;
         }
         self.length += entry_bytes;
         Ok(entry_bytes)

@@ -2,8 +2,7 @@
 //!
 //! A save appends the changed pods to the journal. To *fold* the journal is to write all pods to a new file,
 //! and to remove the journal. The saver folds it when it is as large as that file, so on average it writes
-//! each change twice. It also folds it before another server reads the pods, which may be a version that
-//! reads no journal.
+//! each change twice.
 
 use std::io;
 use std::path::PathBuf;
@@ -24,9 +23,6 @@ use crate::util::supervisor::spawn_thread;
 
 /// How long the saver waits for further changes before it saves.
 const DELAY: Duration = Duration::from_secs(1);
-
-/// The journal is folded at this age. A version that reads no journal misses no more than this after a crash.
-const MAX_JOURNAL_AGE: Duration = Duration::from_secs(3600);
 
 /// How long the saver waits after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -58,7 +54,7 @@ impl SaveReport {
     }
 }
 
-/// Makes the thread save the pods and fold the journal at once. Each request is dropped when it is done.
+/// Makes the thread save the pods at once. Each request is dropped when it is done.
 #[derive(Debug, Clone)]
 pub(crate) struct SaveTrigger(Sender<oneshot::Sender<()>>);
 
@@ -137,7 +133,7 @@ struct SaverInbox {
 
 /// Why the thread saves now.
 enum SaveReason {
-    /// Changes have waited long enough, or the journal is too old.
+    /// Changes have waited long enough.
     Due,
     /// A [`SaveTrigger`] waits until this is dropped.
     Request(oneshot::Sender<()>),
@@ -188,12 +184,8 @@ impl Saver {
             let reason = self.wait(&mut inbox, next_save);
 
             let now = Instant::now();
-            let must_fold = match reason {
-                SaveReason::Due => self.fold_at().is_some_and(|at| at <= now),
-                SaveReason::Request(_) | SaveReason::Stop => true,
-            };
             self.set_runtime_socket(runtime_socket());
-            let delay = if is_complete() { self.save(must_fold) } else { DELAY };
+            let delay = if is_complete() { self.save() } else { DELAY };
             next_save = now + delay;
 
             match reason {
@@ -211,14 +203,12 @@ impl Saver {
     /// next change is due [`DELAY`] after it arrives.
     fn wait(&self, inbox: &mut SaverInbox, mut next_save: Instant) -> SaveReason {
         loop {
-            let (changes, due_at) = if self.unsaved.is_empty() {
-                // Wait for a change, or until the journal is too old.
-                (inbox.publications.clone(), self.fold_at().map(|at| at.max(next_save)))
+            let (changes, timer) = if self.unsaved.is_empty() {
+                (inbox.publications.clone(), channel::never())
             } else {
                 // Further changes must not postpone the save.
-                (channel::never(), Some(next_save))
+                (channel::never(), channel::at(next_save))
             };
-            let timer = due_at.map_or_else(channel::never, channel::at);
             channel::select! {
                 recv(inbox.stopped) -> _ => return SaveReason::Stop,
                 recv(inbox.requests) -> received => match received {
@@ -245,22 +235,14 @@ impl Saver {
         }
     }
 
-    /// When the journal is too old. `None` if it is empty.
-    fn fold_at(&self) -> Option<Instant> {
-        Some(self.journal.as_ref()?.begun_at? + MAX_JOURNAL_AGE)
-    }
-
     /// Appends to the journal if possible, or else folds it. Returns the journal for the next save.
-    fn write(&mut self, must_fold: bool) -> io::Result<JournalWriter> {
+    fn write(&mut self) -> io::Result<JournalWriter> {
         // Both are taken for a fold, too: it replaces the journal, and its snapshot has the changes.
-        match (self.journal.take(), self.unsaved.take()) {
-            (Some(mut journal), Some(changed)) if !must_fold => {
-                match file::append(&self.directory, &mut journal, &changed) {
-                    Ok(()) => return Ok(journal),
-                    Err(reason) => tracing::debug!(%reason, "folding the journal"),
-                }
+        if let (Some(mut journal), Some(changed)) = (self.journal.take(), self.unsaved.take()) {
+            match file::append(&self.directory, &mut journal, &changed) {
+                Ok(()) => return Ok(journal),
+                Err(reason) => tracing::debug!(%reason, "folding the journal"),
             }
-            _ => {}
         }
 
         let snapshot = self.snapshots.load_full();
@@ -270,14 +252,13 @@ impl Saver {
     }
 
     /// Saves the pods. Returns how long to wait before the next save.
-    fn save(&mut self, must_fold: bool) -> Duration {
-        let has_journal_to_fold = must_fold && self.fold_at().is_some();
-        if self.unsaved.is_empty() && !has_journal_to_fold {
+    fn save(&mut self) -> Duration {
+        if self.unsaved.is_empty() {
             return DELAY;
         }
 
         let mut report = (*self.report.load_full()).clone();
-        let delay = match self.write(must_fold) {
+        let delay = match self.write() {
             Ok(journal) => {
                 self.journal = Some(journal);
                 report.saved_at = Some(Instant::now());

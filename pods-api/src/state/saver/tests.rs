@@ -49,7 +49,7 @@ impl SavedStore {
     #[track_caller]
     fn save(&mut self, first: usize, generation: u64) {
         self.change(first, generation);
-        self.saver.save(false);
+        self.saver.save();
         assert_eq!(self.load(), self.served());
     }
 
@@ -71,8 +71,8 @@ impl SavedStore {
         fs::read(self.path(name)).unwrap_or_default()
     }
 
-    /// Saves one pod as a release without a journal does.
-    fn save_as_release(&self) -> Vec<Vec<u8>> {
+    /// Replaces the file with one that has one pod, and leaves the journal.
+    fn replace_file(&self) -> Vec<Vec<u8>> {
         let pod = pod(0, 99).pod;
         file::save(self.directory.path(), &NODE.into(), std::iter::once(&*pod)).unwrap();
         vec![pod.to_vec()]
@@ -127,12 +127,13 @@ fn journal_of_an_older_file_is_ignored() {
     store.save(1, 1);
     let journal = store.read("pods.journal");
     store.change(2, 1);
-    store.saver.save(true);
+    store.saver.unsaved.add_all();
+    store.saver.save();
     fs::write(store.path("pods.journal"), journal).unwrap();
     assert_eq!(store.load(), store.served(), "after a kill between the two steps of a fold");
 
     store.save(3, 1);
-    assert_eq!(store.save_as_release(), store.load(), "after a rollback and an upgrade");
+    assert_eq!(store.replace_file(), store.load(), "after another process has replaced the file");
 }
 
 #[test]
@@ -141,7 +142,7 @@ fn next_save_repairs_what_another_process_has_done() {
         |store| fs::remove_file(store.path("pods")).unwrap(),
         |store| fs::remove_file(store.path("pods.journal")).unwrap(),
         |store| fs::write(store.path("pods.journal"), "").unwrap(),
-        |store| drop(store.save_as_release()),
+        |store| drop(store.replace_file()),
     ];
     for fault in faults {
         let mut store = SavedStore::new();
@@ -157,28 +158,26 @@ fn changes_of_a_failed_save_are_in_the_next_one() {
     fs::remove_file(store.path("pods")).unwrap();
     fs::create_dir(store.path("pods")).unwrap();
     store.change(1, 1);
-    assert_eq!(store.saver.save(false), RETRY_DELAY);
+    assert_eq!(store.saver.save(), RETRY_DELAY);
     fs::remove_dir(store.path("pods")).unwrap();
-    assert_eq!(store.saver.save(false), DELAY);
+    assert_eq!(store.saver.save(), DELAY);
     assert_eq!(store.load(), store.served());
 }
 
 #[tokio::test]
-async fn handover_and_stop_leave_all_pods_in_the_file_that_releases_read() {
+async fn handover_and_stop_append_the_last_changes() {
     let store = SavedStore::new();
     let (snapshots, unsaved) = (store.store.snapshots(), store.saver.unsaved.clone());
     unsaved.add_all();
     let saver = StateSaver::spawn(store.path(""), NODE.into(), snapshots, unsaved, || true, || None).unwrap();
     saver.trigger.save().await;
-    let append = |first| {
-        store.change(first, 1);
-        eventually("the journal", || store.path("pods.journal").exists());
-    };
-    let is_folded = || !store.path("pods.journal").exists() && store.load() == store.served();
-    append(1);
+    let file = store.read("pods");
+
+    store.change(1, 1);
     saver.trigger.save().await;
-    assert!(is_folded());
-    append(2);
+    assert_eq!(store.load(), store.served());
+    store.change(2, 1);
     drop(saver);
-    assert!(is_folded());
+    assert_eq!(store.load(), store.served());
+    assert_eq!(store.read("pods"), file);
 }
