@@ -227,7 +227,7 @@ fn short_message(message: &str) -> String {
 fn describe_exit(exit: &ContainerStateTerminated) -> String {
     let reason = exit.reason.as_ref().filter(|reason| !reason.is_empty());
     let reason = reason.map(|reason| format!(" {reason}")).unwrap_or_default();
-    let ago = end_of(exit).map(|end| Now::read().unix_seconds - end);
+    let ago = end_of(exit).map(|end| Now::read().unix_seconds.saturating_sub(end));
     let ago = ago.map(|seconds| format!(" ({} ago)", format_duration(seconds))).unwrap_or_default();
     format!("{}{reason}{ago}", exit.exit_code())
 }

@@ -248,7 +248,14 @@ impl Printable for ShownPod {
     }
 
     fn json(&self) -> Result<Value, ClientError> {
-        let mut pod = wire::pod_to_json(&self.bytes)?;
+        let mut omitted = wire::OmittedFields::default();
+        let mut pod = wire::pod_to_json(&wire::without_invalid_times(&self.bytes, &mut omitted)?)?;
+        if !omitted.is_empty() {
+            let name = self.name().unwrap_or_default();
+            print_note(&format!(
+                "{name} is shown without times that are outside of the years 0 to 9999: {omitted}"
+            ))?;
+        }
         // Static pods have no creation time, but clients sort by it.
         if let Some(created) = self.created.and_then(format_rfc3339) {
             let shown = &mut pod["metadata"]["creationTimestamp"];

@@ -72,12 +72,12 @@ impl PodRow {
         };
         let restarts = match summary.restarts {
             Restarts { count, last: Some(at) } if count > 0 => {
-                format!("{count} ({} ago)", format_duration(now - at))
+                format!("{count} ({} ago)", format_duration(now.saturating_sub(at)))
             }
             Restarts { count, .. } => count.to_string(),
         };
         let created = creation_time(pod);
-        let age = created.map_or_else(|| UNKNOWN.to_owned(), |at| format_duration(now - at));
+        let age = created.map_or_else(|| UNKNOWN.to_owned(), |at| format_duration(now.saturating_sub(at)));
         let labels: Vec<_> = meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let address_field = if visible.contains("status.podIP") { "status.podIP" } else { "status.podIPs" };
         Self([

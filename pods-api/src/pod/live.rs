@@ -22,7 +22,7 @@ use super::status::{PodEvidence, decide};
 use super::update::SourcePod;
 use super::writer::Now;
 use crate::wire::varint::{last_field, valid_fields, values_of};
-use crate::wire::{DecodeError, PodEdit, PodView, number};
+use crate::wire::{DecodeError, LAST_RFC3339_SECOND, PodEdit, PodView, number};
 
 /// The default of `terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_PERIOD_SECONDS: i64 = 30;
@@ -372,9 +372,9 @@ fn with_deletion_timestamp(pod: &Bytes, now: Now) -> Result<Bytes, DecodeError> 
     if view.deletion_timestamp.is_some() {
         return Ok(pod.clone());
     }
-    PodEdit::new(pod)
-        .deletion_timestamp(now.unix_seconds.saturating_add(grace_period_seconds(&view)))
-        .finish()
+    // The API server accepts a grace period of any length.
+    let end = now.unix_seconds.saturating_add(grace_period_seconds(&view));
+    PodEdit::new(pod).deletion_timestamp(end.min(LAST_RFC3339_SECOND)).finish()
 }
 
 /// `terminationGracePeriodSeconds`, or its default. Negative values mean 0.

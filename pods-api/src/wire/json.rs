@@ -2,7 +2,8 @@
 //!
 //! Fields are in the order of their numbers, which puts names first. Zero values are omitted where they mean
 //! the same as a missing field: the API server encodes them, this server does not, and the JSON must be the
-//! same. Fields that are not in the schema are omitted, too, because they have no name.
+//! same. Fields that are not in the schema are omitted, too, because they have no name. So are times
+//! that RFC 3339 cannot express.
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -17,7 +18,7 @@ use super::view::read_time;
 /// canonical.
 ///
 /// # Errors
-/// The bytes are not an encoded Pod, or contain a time that RFC 3339 cannot express.
+/// The bytes are not an encoded Pod.
 pub fn pod_to_json(pod: &[u8]) -> Result<Value, DecodeError> {
     // The functions below rely on this: nothing is malformed, each singular field occurs once, and no numbers
     // are packed.
@@ -80,8 +81,8 @@ fn read_entry(field: &FieldSchema, entry: &[u8]) -> Result<(String, Value), Deco
     Ok((key, value))
 }
 
-/// Converts the value of one field. Returns `None` for a time that is not set. [`canonical_pod`] has checked
-/// the wire type.
+/// Converts the value of one field. Returns `None` for a time that is not set or out of range.
+/// [`canonical_pod`] has checked the wire type.
 fn read_value(field: &FieldSchema, wire: &Field<'_>) -> Result<Option<Value>, DecodeError> {
     let number = wire.varint().unwrap_or_default();
     Ok(Some(match field.field_type {
@@ -92,7 +93,8 @@ fn read_value(field: &FieldSchema, wire: &Field<'_>) -> Result<Option<Value>, De
             let message = id.get();
             let bytes = wire.bytes().unwrap_or_default();
             match message.leaf {
-                Some(Leaf::Time) => return read_time(bytes)?.map(format_time).transpose(),
+                // Nanoseconds are ignored, as in Kubernetes.
+                Some(Leaf::Time) => return Ok(read_time(bytes)?.and_then(format_rfc3339).map(Value::from)),
                 Some(Leaf::Quantity) => read_quantity(bytes),
                 Some(Leaf::IntOrString) => read_int_or_string(bytes),
                 Some(Leaf::FieldsV1) => read_fields_v1(bytes),
@@ -119,15 +121,6 @@ fn is_zero(value: &Value) -> bool {
 /// Returns the text of a field. Invalid UTF-8 becomes U+FFFD.
 fn text(wire: &Field<'_>) -> String {
     String::from_utf8_lossy(wire.bytes().unwrap_or_default()).into_owned()
-}
-
-/// Converts a time. Nanoseconds are ignored, as in Kubernetes.
-fn format_time(seconds: i64) -> Result<Value, DecodeError> {
-    let text = format_rfc3339(seconds).ok_or_else(|| DecodeError {
-        what: format!("time {seconds} has no RFC 3339 form").into(),
-        offset: 0,
-    })?;
-    Ok(text.into())
 }
 
 /// Converts a quantity. An empty one is zero.
@@ -221,10 +214,10 @@ mod tests {
     }
 
     #[test]
-    fn time_beyond_rfc_3339_is_an_error() {
+    fn time_beyond_rfc_3339_is_omitted() {
         let time = meta::Time { seconds: Some(i64::MAX), nanos: None };
         let metadata = meta::ObjectMeta { creation_timestamp: Some(time), ..Default::default() };
         let pod = core::Pod { metadata: Some(metadata), ..Default::default() };
-        assert!(pod_to_json(&pod.encode_to_vec()).unwrap_err().to_string().contains("RFC 3339"));
+        assert_eq!(pod_to_json(&pod.encode_to_vec()).unwrap()["metadata"], json!({}));
     }
 }

@@ -8,6 +8,9 @@ const UNIX_EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// 0001-01-01T00:00:00Z, the zero value of Go's `time.Time`. In Kubernetes it means that the time is not set.
 const ZERO_TIME_SECONDS: i64 = -62_135_596_800;
 
+/// 9999-12-31T23:59:59Z, the last time that [`format_rfc3339`] can write.
+pub(crate) const LAST_RFC3339_SECOND: i64 = 253_402_300_799;
+
 /// Converts RFC 3339 text to seconds since 1970 and drops fractions of a second. Returns `Some(None)` for the
 /// zero time, and `None` for a text that is not a time.
 ///
@@ -114,7 +117,8 @@ mod tests {
         assert_eq!(format_rfc3339(0).unwrap(), "1970-01-01T00:00:00Z");
         assert_eq!(format_rfc3339(1_782_909_015).unwrap(), "2026-07-01T12:30:15Z");
         assert_eq!(format_rfc3339(-62_167_219_200).unwrap(), "0000-01-01T00:00:00Z");
-        assert_eq!(format_rfc3339(253_402_300_800), None);
+        assert_eq!(format_rfc3339(LAST_RFC3339_SECOND).unwrap(), "9999-12-31T23:59:59Z");
+        assert_eq!(format_rfc3339(LAST_RFC3339_SECOND + 1), None);
         assert_eq!(format_rfc3339(i64::MAX), None);
         assert_eq!(format_rfc3339(i64::MIN), None);
     }

@@ -13,7 +13,9 @@ use bytes::Bytes;
 
 use super::metadata::served_metadata;
 use crate::pod::{CachedAnswer, NodeUid, Record, Revision};
-use crate::wire::{Mask, number, put_pod_member, put_pod_members_after};
+use crate::wire::{
+    Mask, OmittedFields, number, put_pod_member, put_pod_members_after, without_invalid_times,
+};
 
 /// Where the text after the type begins.
 const TYPE: &str = r#"{"kind":"Pod","apiVersion":"v1","#;
@@ -37,26 +39,36 @@ pub(crate) struct PodJson {
 impl PodJson {
     /// Converts the fields of a pod that are in `visible`. `revision` becomes its resource version, which
     /// every client needs. With an `owner`, the pod looks like a mirror.
+    ///
+    /// Leaves out the values that have no form in JSON, and adds their fields to `omitted`.
     pub(crate) fn new(
         record: &Record,
         revision: Revision,
         visible: &Mask,
         dialect: Dialect,
         owner: Option<&NodeUid>,
+        omitted: &mut OmittedFields,
     ) -> Self {
-        let write_fields = |fields: &Mask| {
+        let mut write_fields = |fields: &Mask| {
             let metadata = served_metadata(record, revision, fields, dialect, owner);
-            Self::write(&metadata, &record.projection(fields))
+            let pod = record.projection(fields);
+            Self::write(&metadata, &pod)
+                .or_else(|| Self::write_without_invalid_times(&metadata, &pod, omitted))
         };
         if let Some(whole) = write_fields(visible) {
             return whole;
         }
-        // A value can have no form in JSON, such as a time after the year 9999. Then only the identity is
-        // shown.
-        if let Some(identity) = write_fields(&visible.intersection(&Mask::identity())) {
-            return identity;
-        }
-        Self::write(&[], &[]).expect("an empty pod has a form in JSON")
+        // The pod is malformed, so only its identity is shown.
+        let identity = write_fields(&visible.intersection(&Mask::identity()));
+        omitted.insert("all except the UID, the namespace and the name");
+        identity.unwrap_or_else(|| Self::write(&[], &[]).expect("an empty pod has a form in JSON"))
+    }
+
+    #[cold]
+    fn write_without_invalid_times(metadata: &[u8], pod: &[u8], omitted: &mut OmittedFields) -> Option<Self> {
+        let metadata = without_invalid_times(metadata, omitted).ok()?;
+        let pod = without_invalid_times(pod, omitted).ok()?;
+        Self::write(&metadata, &pod)
     }
 
     /// Writes the metadata of one encoded Pod, and the other fields of another. `None` if a value has no form
@@ -108,7 +120,7 @@ mod tests {
     use crate::pod::SourcePod;
     use crate::pod::testing::{PodSketch, record_of};
     use crate::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
-    use crate::wire::{PodEdit, encode_pod, parse_json};
+    use crate::wire::{encode_pod, parse_json};
 
     fn record(pod: &Value) -> Arc<Record> {
         let pod = encode_pod(&parse_json(pod.to_string().as_bytes()).unwrap()).unwrap();
@@ -117,7 +129,8 @@ mod tests {
     }
 
     fn json_of(pod: &Value, visible: &Mask, dialect: Dialect) -> Value {
-        let json = PodJson::new(&record(pod), Revision(7), visible, dialect, None);
+        let json =
+            PodJson::new(&record(pod), Revision(7), visible, dialect, None, &mut OmittedFields::default());
         let object: Value = serde_json::from_slice(json.object()).unwrap();
         let item: Value = serde_json::from_slice(&[b"{", json.list_item()].concat()).unwrap();
         let metadata: Value = serde_json::from_slice(&[b"{", json.metadata(), b"}"].concat()).unwrap();
@@ -164,20 +177,36 @@ mod tests {
     #[test]
     fn line_separators_are_escaped() {
         let pod = json!({"metadata": {"name": "web", "annotations": {"a": "é\u{2028}\u{2029}"}}});
-        let json = PodJson::new(&record(&pod), Revision(7), &Mask::All, Dialect::ApiServer, None);
+        let json = PodJson::new(
+            &record(&pod),
+            Revision(7),
+            &Mask::All,
+            Dialect::ApiServer,
+            None,
+            &mut OmittedFields::default(),
+        );
         assert!(str::from_utf8(json.object()).unwrap().contains(r#""é\u2028\u2029""#));
     }
 
     #[test]
-    fn pod_with_an_impossible_time_keeps_its_identity() {
-        let mut source = PodSketch::new("u").name("web").source_pod();
-        source.pod = PodEdit::new(&source.pod).deletion_timestamp(i64::MAX).finish().unwrap();
-        let json = PodJson::new(&record_of(&source, 3), Revision(7), &Mask::All, Dialect::ApiServer, None);
-        let pod: Value = serde_json::from_slice(json.object()).unwrap();
-        assert_eq!(
-            pod["metadata"],
-            json!({"name": "web", "namespace": "default", "uid": "u", "resourceVersion": "7"})
-        );
+    fn pod_with_a_time_after_the_year_9999_lacks_only_that_time() {
+        let pod = |time: Option<&str>| {
+            json!({
+                "metadata": {"name": "web", "labels": {"app": "web"}, "deletionTimestamp": time},
+                "spec": {"nodeName": "n1"},
+                "status": {"podIP": "10.0.0.7", "conditions": [{"type": "Ready", "lastTransitionTime": time}]},
+            })
+        };
+        let odd = pod(Some("9999-12-31T23:59:59-01:00"));
+        for dialect in [Dialect::ApiServer, Dialect::Kubelet] {
+            for visible in [Mask::All, Mask::parse("metadata.name,status.conditions").unwrap()] {
+                assert_eq!(json_of(&odd, &visible, dialect), json_of(&pod(None), &visible, dialect));
+            }
+        }
+
+        let mut omitted = OmittedFields::default();
+        PodJson::new(&record(&odd), Revision(7), &Mask::All, Dialect::ApiServer, None, &mut omitted);
+        assert_eq!(omitted.to_string(), "metadata.deletionTimestamp, status.conditions.lastTransitionTime");
     }
 
     #[test]

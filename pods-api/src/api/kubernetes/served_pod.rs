@@ -1,13 +1,13 @@
 //! A pod as the requests of this module share it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use bytes::Bytes;
 
 use super::metadata::served_metadata;
 use super::pod_json::{Dialect, PodJson};
 use crate::pod::{MaskCache, NodeUid, Record, Revision};
-use crate::wire::Mask;
+use crate::wire::{Mask, OmittedFields};
 
 /// One state of a pod, and its JSON once a client has asked for it.
 #[derive(Debug)]
@@ -20,6 +20,8 @@ pub(crate) struct ServedPod {
     json: [MaskCache<PodJson>; 2],
     /// The metadata as protobuf, by the same fields. The rest of a pod is sent as it is stored.
     encoded_metadata: MaskCache<Bytes>,
+    /// Logs the fields that the JSON lacks, once for this state of the pod.
+    warning: Once,
 }
 
 impl ServedPod {
@@ -30,6 +32,7 @@ impl ServedPod {
             owner: None,
             json: Default::default(),
             encoded_metadata: MaskCache::default(),
+            warning: Once::new(),
         }
     }
 
@@ -43,14 +46,25 @@ impl ServedPod {
 
     /// The JSON text with the fields in `visible`. Made for the first client that needs it.
     pub(crate) fn json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
-        let make = || PodJson::new(&self.record, self.revision, visible, dialect, self.owner.as_ref());
-        self.json[dialect as usize].get_or_make(visible, make)
+        self.json[dialect as usize].get_or_make(visible, || self.to_json(visible, dialect))
     }
 
     /// The same text as an item of a list.
     pub(crate) fn listed_json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
-        let make = || PodJson::new(&self.record, self.revision, visible, dialect, self.owner.as_ref());
-        self.json[dialect as usize].get_or_make_for_list(visible, make)
+        self.json[dialect as usize].get_or_make_for_list(visible, || self.to_json(visible, dialect))
+    }
+
+    fn to_json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
+        let Self { record, revision, owner, .. } = self;
+        let mut omitted = OmittedFields::default();
+        let json = PodJson::new(record, *revision, visible, dialect, owner.as_ref(), &mut omitted);
+        if !omitted.is_empty() {
+            self.warning.call_once(|| {
+                let pod = format!("{}/{}", record.namespace(), record.name());
+                tracing::warn!(pod, fields = %omitted, "left out fields of a pod whose values have no form in JSON");
+            });
+        }
+        json
     }
 
     /// Evicts the encodings that have become idle. Returns whether there were any.

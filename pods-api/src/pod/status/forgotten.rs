@@ -77,7 +77,7 @@ fn earlier_time(
     let is_same =
         |old: &&v1::PodCondition| old.r#type() == condition.r#type() && old.status() == condition.status();
     let old_time = previous.conditions.iter().find(is_same)?.last_transition_time?;
-    let lag = condition.last_transition_time?.seconds() - old_time.seconds();
+    let lag = condition.last_transition_time?.seconds().saturating_sub(old_time.seconds());
     let is_same_change = lag > 0 && (has_kubelet_restarted || lag <= MAX_LAG);
     if is_same_change && KUBELET_CONDITIONS.contains(&condition.r#type()) { Some(old_time) } else { None }
 }

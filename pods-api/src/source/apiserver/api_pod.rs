@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::config::ApiServerConfig;
-use super::response::as_protobuf;
+use super::response::{PodIdentity, as_protobuf};
 use crate::apiserver::{Collection, MalformedResponse, Object, Resource, ResourceVersion};
 use crate::pod::{Namespace, PodName, PodUid, Snapshot, SourcePod, has_kubelet_status};
 use crate::source::kubelet_annotations;
@@ -45,15 +45,18 @@ pub(super) struct ApiPod {
 pub(super) fn pods_of_node(config: &ApiServerConfig) -> Collection<ApiPod> {
     let undecodable = config.undecodable.clone();
     let served = config.served.clone();
-    let decode = move |media_type, pod: &Bytes| {
-        let pod = as_protobuf(media_type, pod)?;
-        let read = ApiPod::read_after(&pod, &served.load());
-        match undecodable.check(&pod, read) {
-            Ok(pod) => Ok(Some(pod)),
-            Err(error) => {
-                tracing::warn!(%error, "skipped a pod of the API server");
-                Ok(None)
-            }
+    let decode = move |media_type, pod: &Bytes| match as_protobuf(media_type, pod)
+        .and_then(|pod| ApiPod::read_after(&pod, &served.load()))
+    {
+        Ok(pod) => {
+            undecodable.resolve(pod.id());
+            Ok(Some(pod))
+        }
+        Err(error) => {
+            let identity = PodIdentity::of(media_type, pod);
+            undecodable.record(&identity.uid, &error);
+            tracing::warn!(pod = identity.full_name(), %error, "skipped a pod of the API server");
+            Ok(None)
         }
     };
 

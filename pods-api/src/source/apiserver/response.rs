@@ -4,10 +4,44 @@
 //! know.
 
 use bytes::Bytes;
+use serde::Deserialize;
 
 use super::PodEvent;
 use crate::apiserver::{self, MalformedResponse, MediaType, ResourceVersion};
-use crate::wire::{encode_pod, parse_json};
+use crate::wire::number::{META_NAME, META_NAMESPACE, META_UID};
+use crate::wire::varint::text_of;
+use crate::wire::{
+    OmittedFields, PodView, encode_pod, parse_json, remove_invalid_times, repair_text, without_managed_fields,
+};
+
+/// Names a pod in the log. A field that cannot be read is empty.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct PodIdentity {
+    pub(super) uid: String,
+    namespace: String,
+    name: String,
+}
+
+impl PodIdentity {
+    /// Reads as much as it can from a pod that may be invalid.
+    pub(super) fn of(media_type: MediaType, pod: &[u8]) -> Self {
+        #[derive(Deserialize)]
+        struct JsonPod {
+            metadata: PodIdentity,
+        }
+
+        if media_type == MediaType::Json {
+            return serde_json::from_slice::<JsonPod>(pod).map(|pod| pod.metadata).unwrap_or_default();
+        }
+        let text = |number| text_of(PodView::of_metadata(pod).metadata, number).to_owned();
+        Self { uid: text(META_UID), namespace: text(META_NAMESPACE), name: text(META_NAME) }
+    }
+
+    pub(super) fn full_name(&self) -> String {
+        format!("{}/{}", self.namespace, self.name)
+    }
+}
 
 /// One page of a list of pods.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -43,7 +77,30 @@ pub fn read_page(media_type: MediaType, body: &Bytes) -> Result<PodPage, Malform
 }
 
 pub(super) fn as_protobuf(media_type: MediaType, pod: &Bytes) -> Result<Bytes, MalformedResponse> {
-    if media_type == MediaType::Json { Ok(encode_pod(&parse_json(pod)?)?) } else { Ok(pod.clone()) }
+    if media_type == MediaType::Protobuf {
+        return Ok(pod.clone());
+    }
+    match parse_json(pod).map(|tree| encode_pod(&tree)) {
+        Ok(Ok(encoded)) => Ok(encoded),
+        _ => encode_leniently(pod),
+    }
+}
+
+/// Encodes the JSON of a pod without the values that the API server stores and the encoder rejects: times
+/// out of range, and managed fields, which can nest to any depth.
+#[cold]
+fn encode_leniently(pod: &[u8]) -> Result<Bytes, MalformedResponse> {
+    let mut tree = parse_json(without_managed_fields(&repair_text(pod))?.as_bytes())?;
+    let mut omitted = OmittedFields::default();
+    remove_invalid_times(&mut tree, &mut omitted);
+    let encoded = encode_pod(&tree)?;
+
+    // No client gets the managed fields, so they are not missed.
+    if !omitted.is_empty() {
+        let pod = PodIdentity::of(MediaType::Protobuf, &encoded).full_name();
+        tracing::warn!(pod, fields = %omitted, "left out fields of a pod whose times are not RFC 3339");
+    }
+    Ok(encoded)
 }
 
 #[cfg(test)]

@@ -96,3 +96,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn managed_fields_of_any_form_do_not_harm_a_pod_in_json() {
+    let deep = format!("{}{{}}{}", r#"{"f:a":"#.repeat(5_000), "}".repeat(5_000));
+    for entry in [
+        format!(r#"{{"fieldsV1": {deep}}}"#),
+        r#"{"fieldsV1": {"f:\ud800": {}}}"#.to_owned(),
+        r#"{"time": "10000-01-01T00:59:59Z"}"#.to_owned(),
+    ] {
+        let object =
+            format!(r#"{{"metadata": {{"uid": "u", "resourceVersion": "7", "managedFields": [{entry}]}}}}"#);
+        let event = format!(r#"{{"type": "DELETED", "object": {object}}}"#);
+        assert_eq!(read_event(MediaType::Json, &event.into()), Ok(PodEvent::Deleted(pod())));
+        let list = format!(r#"{{"metadata": {{"resourceVersion": "9"}}, "items": [{object}]}}"#);
+        assert_eq!(read_page(MediaType::Json, &list.into()).unwrap().pods, [pod()]);
+    }
+}

@@ -320,3 +320,31 @@ async fn list_beyond_the_memory_changes_no_pod_until_the_limit_is_raised() {
         assert!(!fixture.report().is_list_refused);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn pod_in_json_that_cannot_be_converted_harms_only_itself() {
+    let put_odd_pods = |cluster: &mut Cluster, suffix: &str| {
+        let mut late = Object::pod(&format!("late-{suffix}"));
+        late.json["status"]["startTime"] = "10000-01-01T00:59:59Z".into();
+        cluster.put("pods", late);
+        let mut invalid = Object::pod(&format!("invalid-{suffix}"));
+        invalid.json["spec"]["priority"] = "high".into();
+        cluster.put("pods", invalid);
+        cluster.create(&format!("plain-{suffix}"));
+    };
+    let config = config();
+    let undecodable = config.undecodable.clone();
+    let fixture = Fixture::with_config(config, |cluster| {
+        cluster.speaks_json_only = true;
+        put_odd_pods(cluster, "listed");
+    });
+    fixture.eventually("a watch", |fixture| fixture.report().is_connected).await;
+    fixture.server.change(|cluster| put_odd_pods(cluster, "watched"));
+    fixture.eventually("the last pod", |fixture| fixture.name_of("plain-watched").is_some()).await;
+
+    let uids: Vec<_> = fixture.store().pods.keys().map(ToString::to_string).collect();
+    assert_eq!(uids, ["late-listed", "late-watched", "plain-listed", "plain-watched"]);
+    assert_eq!((fixture.report().lists, fixture.report().watches), (1, 1));
+    let problem = undecodable.problem().unwrap();
+    assert!(problem.contains("pods affected: 2") && problem.contains("spec.priority"), "{problem}");
+}
