@@ -8,6 +8,7 @@ mod identity;
 mod peer;
 mod policy;
 mod process;
+mod profile;
 mod rate;
 mod resource;
 mod rule;

@@ -10,6 +10,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::grant::{Grant, Operation};
+use super::profile::{Profile, without_copies};
 use crate::pod::{Namespace, PodUid};
 use crate::wire::names::is_dns_subdomain;
 use crate::wire::{Mask, split_unquoted};
@@ -60,7 +61,7 @@ pub struct RuleError {
 const EXPECTED_SUBJECT: &str =
     "a rule begins with uid=N, gid=N, namespace=NS, serviceaccount=NS/NAME, pod-uid=UID or unknown";
 const EXPECTED_OPTION: &str = "the options are methods=list+get+watch+lookup+metadata, fields=a.b+c.d, \
-    namespaces=a+b and profile=no-env; another rule begins after a semicolon";
+    namespaces=a+b and profile=redacted or no-env; another rule begins after a semicolon";
 
 impl Rule {
     /// Whether the server must know a caller's pod to apply this rule.
@@ -111,13 +112,6 @@ impl FromStr for Rule {
         if !given.is_empty() && !given.contains("methods") {
             grant.operations = Operation::ON_PODS.into();
         }
-
-        // Looking up a path needs the schema, whose memory the standby can do without. `require_visible`
-        // looks up nothing if all fields are visible.
-        let hides_part_of_spec = grant.require_visible(["spec"]).is_err();
-        if hides_part_of_spec {
-            grant.visible_fields = grant.visible_fields.difference(&copies_of_the_spec());
-        }
         Ok(Self { subject, grant: Arc::new(grant) })
     }
 }
@@ -136,34 +130,18 @@ impl fmt::Display for Subject {
     }
 }
 
-/// The fields that the profile `no-env` hides: the environment of all kinds of containers.
-const ENVIRONMENT: &str = "spec.containers.env,spec.containers.envFrom,\
-    spec.initContainers.env,spec.initContainers.envFrom,\
-    spec.ephemeralContainers.env,spec.ephemeralContainers.envFrom";
-
-/// The metadata that can have copies of the spec: the annotation of `kubectl apply`, and the managed fields.
-/// Only callers that see the whole spec may see them.
-const COPIES: &str =
-    "metadata.annotations.`kubectl.kubernetes.io/last-applied-configuration`,metadata.managedFields";
-
-fn environment() -> Mask {
-    Mask::parse(ENVIRONMENT).expect("these are fields of a Pod")
-}
-
-fn copies_of_the_spec() -> Mask {
-    Mask::parse(COPIES).expect("these are fields of a Pod")
-}
-
 /// Applies the option `name=value` of a rule to its grant. The error says what is wrong with the option.
 fn restrict(grant: &mut Grant, name: &str, value: &str) -> Result<(), String> {
     match name {
         "methods" => grant.operations = operations(value)?,
-        "fields" => grant.visible_fields = grant.visible_fields.intersection(&fields(value)?),
-        "namespaces" => grant.namespaces = Some(namespaces(value)?),
-        "profile" if value == "no-env" => {
-            grant.visible_fields = grant.visible_fields.difference(&environment());
+        "fields" => {
+            grant.visible_fields = grant.visible_fields.intersection(&without_copies(&fields(value)?))
         }
-        "profile" => return Err("the one profile is no-env".to_owned()),
+        "namespaces" => grant.namespaces = Some(namespaces(value)?),
+        "profile" => {
+            grant.visible_fields =
+                grant.visible_fields.intersection(value.parse::<Profile>()?.visible_fields());
+        }
         _ => return Err(EXPECTED_OPTION.to_owned()),
     }
     Ok(())
@@ -282,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn profile_no_env_hides_only_environments() {
+    fn profile_no_env_hides_the_environment_and_combines_with_fields() {
         let visible_fields = &rule("uid=7,profile=no-env").grant.visible_fields;
         for kind in ["containers", "initContainers", "ephemeralContainers"] {
             for hidden in ["env", "env.name", "env.value", "env.valueFrom", "envFrom"] {
@@ -296,7 +274,9 @@ mod tests {
         for hidden in [applied, "metadata.managedFields"] {
             assert!(!visible_fields.contains(hidden), "{hidden}");
         }
-        for shown in ["metadata.uid", "metadata.annotations.`x`", "status", "spec.volumes", "spec.nodeName"] {
+        for shown in
+            ["metadata.uid", "metadata.annotations.`x`", "status.podIPs", "spec.volumes", "spec.nodeName"]
+        {
             assert!(visible_fields.contains(shown), "{shown}");
         }
         // The order of the options does not matter.
@@ -336,7 +316,7 @@ mod tests {
             ("uid=0,fields=metadata.name+spec.nope", "fields=metadata.name+spec.nope", "spec.nope"),
             ("uid=0,fields=", "fields=", "no field is named"),
             ("uid=0,namespaces=a+", "namespaces=a+", "not the name of a namespace"),
-            ("uid=0,profile=none", "profile=none", "the one profile is no-env"),
+            ("uid=0,profile=none", "profile=none", "the profiles are redacted and no-env"),
             ("uid=0,methods=get,methods=list", "methods=list", "given twice"),
         ] {
             let error = text.parse::<Rule>().unwrap_err();

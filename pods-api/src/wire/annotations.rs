@@ -1,4 +1,4 @@
-//! The names of annotations that Kubernetes or this server sets.
+//! The names of annotations that Kubernetes, its tools or this server set.
 
 /// Where the kubelet has the pod from: `api`, `file` or `http`.
 pub(crate) const CONFIG_SOURCE: &str = "kubernetes.io/config.source";
@@ -12,3 +12,15 @@ pub(crate) const CONFIG_MIRROR: &str = "kubernetes.io/config.mirror";
 pub(crate) const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// Marks the last state of a deleted pod in watches of the documented service. The value is `true`.
 pub(crate) const DELETED: &str = "pods-api/deleted";
+
+/// The annotations in which deployment tools keep a copy of the object that they have applied.
+pub(crate) const OBJECT_COPIES: [&str; 6] = [
+    "kubectl.kubernetes.io/last-applied-configuration",
+    "kapp.k14s.io/original",
+    // kapp writes these two when it is asked to debug its copy.
+    "kapp.k14s.io/original-diff",
+    "kapp.k14s.io/original-diff-full",
+    "banzaicloud.com/last-applied",
+    // Rancher's wrangler, which k3s and Fleet use, compresses its copy.
+    "objectset.rio.cattle.io/applied",
+];

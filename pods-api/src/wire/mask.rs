@@ -114,8 +114,8 @@ impl Mask {
     /// Appends the selected fields of an encoded Pod to `out`, which grows by at most the length of the Pod.
     ///
     /// The elements of a list keep their number and order, even if nothing in them is selected. Other
-    /// messages in which nothing is selected are omitted. Fields that are not in the schema are kept in
-    /// messages that are selected completely.
+    /// messages in which nothing is selected are omitted, except for a state `waiting` whose `reason` is
+    /// selected and empty. Fields that are not in the schema are kept in messages that are selected completely.
     ///
     /// # Errors
     /// The bytes are not valid protobuf. Only the messages that are selected in part are checked. `out` is

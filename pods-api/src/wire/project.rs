@@ -19,7 +19,7 @@ enum FieldAction {
     /// Copy the map entry if it has one of these keys.
     CopyKeys(KeySet),
     /// Project the message. An element of a list is kept even if it becomes empty, so that the others keep
-    /// their position.
+    /// their position. So is the state `waiting` of a container, whose presence is its meaning.
     Project {
         projection: Projection,
         keeps_empty: bool,
@@ -42,9 +42,14 @@ impl Projection {
             Some(Selected::Fields(below)) => {
                 let field = message.by_number(number).expect("a mask consists of fields of the schema");
                 let message = field.message().expect("only messages have fields");
+                // A container that is created, but not started, waits without a reason.
+                let is_state = &*message.name == "ContainerStateWaiting"
+                    && message
+                        .by_proto_name("reason")
+                        .is_some_and(|reason| below.contains_key(&reason.number));
                 FieldAction::Project {
                     projection: Self::compile(below, message),
-                    keeps_empty: field.cardinality == Cardinality::Repeated,
+                    keeps_empty: field.cardinality == Cardinality::Repeated || is_state,
                 }
             }
         };
@@ -185,6 +190,13 @@ mod tests {
             json!({})
         );
         assert_eq!(project("metadata", b""), b"");
+    }
+
+    #[test]
+    fn container_that_waits_without_a_reason_still_waits() {
+        let pod = |waiting| json!({"status": {"containerStatuses": [{"state": {"waiting": waiting}}]}});
+        let mask = "status.containerStatuses.state.waiting.reason";
+        assert_eq!(project(mask, &encode(&pod(json!({"message": "m"})))), encode(&pod(json!({}))));
     }
 
     #[test]

@@ -150,6 +150,40 @@ fn value_json(field: &FieldSchema, choices: &mut Choices<'_>, may_be_zero: bool)
     }
 }
 
+/// Builds the JSON of a Pod from its text fields, with one element in each list and map.
+///
+/// `text` gets the path of a field and its name, such as `spec.containers.args` and `Container.args`. It
+/// returns the value, or `None` to leave the field out.
+pub fn pod_with_texts(text: &mut dyn FnMut(&str, &str) -> Option<String>) -> Value {
+    message_with_texts(schema::pod(), "", text).unwrap_or_else(|| json!({}))
+}
+
+fn message_with_texts(
+    message: &MessageSchema,
+    prefix: &str,
+    text: &mut dyn FnMut(&str, &str) -> Option<String>,
+) -> Option<Value> {
+    let mut object = Map::new();
+    for (_, field) in message.json_members() {
+        let path = format!("{prefix}{}", field.name);
+        let value = match field.message() {
+            Some(inner) if inner.leaf.is_none() => message_with_texts(inner, &format!("{path}."), text),
+            None if field.field_type == FieldType::String => {
+                text(&path, &field.qualified_name).map(Value::from)
+            }
+            _ => None,
+        };
+        let Some(value) = value else { continue };
+        let value = match field.cardinality {
+            Cardinality::Singular => value,
+            Cardinality::Repeated => json!([value]),
+            Cardinality::Map => json!({"key": value}),
+        };
+        object.insert(field.name.to_string(), value);
+    }
+    (!object.is_empty()).then_some(Value::Object(object))
+}
+
 /// Adds unknown fields to messages at every depth. Canonical bytes stay canonical.
 #[must_use]
 pub fn with_unknown_fields(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {

@@ -41,7 +41,8 @@ fn project_json(value: &Value, paths: &[Vec<&str>]) -> Value {
                 }
                 let is_whole = below.iter().any(Vec::is_empty);
                 let value = project_json(value, &below);
-                if is_whole || value.as_object().is_none_or(|object| !object.is_empty()) {
+                let is_state = key == "waiting" && below.iter().any(|path| path[..] == ["reason"]);
+                if is_whole || is_state || value.as_object().is_none_or(|object| !object.is_empty()) {
                     kept.insert(key.clone(), value);
                 }
             }

@@ -3,6 +3,7 @@
 mod peers;
 mod pid_namespace;
 mod privileges;
+mod profiles;
 mod rules;
 
 /// A static pod with a secret in its environment, and an annotation that tests change.
