@@ -44,9 +44,9 @@ access:
   # The ID of a group whose members can connect.
   socketGroup: null
 
-# With true, the DaemonSets use the narrow service accounts, whose tokens read no other node's pods. With false,
-# they use the wide ones, whose tokens read all pods (docs/security.md). The default is true on Kubernetes 1.36 and later,
-# unless extraArgs or extraEnv names a kubeconfig. Without a cluster, as with `helm template`, it is false.
+# With true, the DaemonSets use the narrow service accounts, whose tokens read no more pods than the node's kubelet. With
+# false, they use the wide ones, whose tokens read all pods (docs/security.md). The default is true on Kubernetes 1.36 and
+# later, unless extraArgs or extraEnv names a kubeconfig. `helm template` takes the version from --kube-version.
 impersonateNode: null
 
 # Moves agents: each pod with the label pods-api/view sends its Kubernetes API requests to the pods-api of its node
@@ -173,7 +173,7 @@ guard:
 runtimeClassName: ""
 priorityClassName: system-node-critical
 # Creates the ResourceQuota that GKE requires for this priority class outside of kube-system. By default, the chart
-# creates it there. Set true if Helm does not know the cluster's version, as with `helm template`.
+# creates it there. It recognizes GKE by the cluster's version, such as 1.37.2-gke.100.
 priorityQuota:
   enabled: null
 # A rollout continues to the next nodes only after the new servers and standbys have been ready for this long.

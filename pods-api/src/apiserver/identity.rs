@@ -12,7 +12,8 @@ use crate::pod::NodeName;
 /// What to do if the API server refuses a request that impersonates the node.
 pub(crate) const IMPERSONATION_ADVICE: &str = "--impersonate-node needs the API server's feature gate \
     ConstrainedImpersonation, the Node authorizer, and the ClusterRole of the narrow service account; if the \
-    cluster lacks one of the first two, set the chart's impersonateNode=false";
+    cluster lacks one of the first two, or if a proxy in front of the API server refuses the impersonation, \
+    set the chart's impersonateNode=false";
 
 /// The user of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]

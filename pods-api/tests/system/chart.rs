@@ -12,7 +12,7 @@ use pods_api_testnode::programs::{self, OLDEST_VERSION, VERSION};
 use serde_json::{Value, json};
 
 use crate::harness::{cannot_run, root, succeed};
-use crate::support::documents::code_blocks;
+use crate::support::documents::{code_blocks, pages_in};
 
 const CONTAINER: &str = "/spec/template/spec/containers/0";
 /// The API by which the chart knows that a cluster can inject pods.
@@ -235,6 +235,32 @@ fn values_reach_the_pod() {
         json!({"app.kubernetes.io/name": "pods-api", "pods-api/endpoint": "true", "team": "nodes"})
     );
     assert_eq!(template["metadata"]["annotations"]["note"], "true");
+}
+
+#[test]
+fn extra_variables_reach_each_pod_unchanged() {
+    if !has_helm() {
+        return;
+    }
+    for text in ["a\nb\n", "a\n\n", "\n", " a: \"b\" # <c> ", "1000000", ""] {
+        let variables = json!([{"name": "FIRST", "value": text}, {"name": "LAST", "value": text}]);
+        let values = json!({"agents": {"enabled": true}, "extraEnv": variables});
+        let objects = render(VERSION, &values.to_string()).unwrap();
+        for daemonset in objects.iter().filter(|object| object["kind"] == "DaemonSet") {
+            let env = daemonset.pointer(CONTAINER).unwrap()["env"].as_array().unwrap();
+            assert_eq!(json!(env[env.len() - 2..]), variables);
+        }
+    }
+}
+
+#[test]
+fn each_command_of_the_manual_that_renders_the_chart_names_a_version() {
+    for page in pages_in("docs").into_iter().chain([root().join("README.md")]) {
+        let text = fs::read_to_string(&page).unwrap();
+        for line in text.lines().filter(|line| line.contains("helm template ")) {
+            assert!(line.contains("--kube-version"), "{}: {line}", page.display());
+        }
+    }
 }
 
 #[test]

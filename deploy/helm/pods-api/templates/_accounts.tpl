@@ -4,12 +4,9 @@ node of its pod. Helm changes a role at once, while old pods run on. So no role 
 template names an account together with its flag, and the unused account stays.
 */}}
 
-{{- /*
-Not empty on Kubernetes 1.36 and later, which has constrained impersonation. Only a real cluster or --api-versions gives this
-sign. The version would not do, because `helm template` assumes Helm's own.
-*/}}
+{{- /* Not empty on Kubernetes 1.36 and later, which has constrained impersonation. */}}
 {{- define "pods-api.canImpersonate" -}}
-{{- if .Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy" }}true{{ end }}
+{{- if semverCompare ">=1.36.0-0" .Capabilities.KubeVersion.Version }}true{{ end }}
 {{- end }}
 
 {{- /* Not empty if the DaemonSets use the narrow accounts. The user of a kubeconfig is not the account of the pod. */}}
@@ -44,7 +41,7 @@ to start, which stops the rollout.
 {{- toJson $args }}
 {{- end }}
 
-{{- /* `extraEnv`, as `variables`. */}}
+{{- /* `extraEnv`, as `variables`. It is JSON, because toYaml drops the newline at the end of the last value. */}}
 {{- define "pods-api.extraEnv" -}}
 {{- $variables := list }}
 {{- range .Values.extraEnv }}
@@ -54,7 +51,7 @@ to start, which stops the rollout.
 {{- end }}
 {{- $variables = append $variables $variable }}
 {{- end }}
-{{- dict "variables" $variables | toYaml }}
+{{- dict "variables" $variables | toJson }}
 {{- end }}
 
 {{- /*
@@ -109,7 +106,6 @@ subjects:
 - {apiGroups: [""], resources: [pods], verbs: ["impersonate-on:associated-node:list"]}
 {{- end }}
 
-{{- /* A standby of 0.11.0 gets the pod of each caller, and can outlast an upgrade. */}}
 {{- define "pods-api.wideStandbyRules" }}
-- {apiGroups: [""], resources: [pods], verbs: [get, list]}
+- {apiGroups: [""], resources: [pods], verbs: [list]}
 {{- end }}

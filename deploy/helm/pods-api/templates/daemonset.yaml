@@ -77,8 +77,8 @@ spec:
             - name: PODS_API_ADMIN
               value: {{ quote $admin }}
             {{- end }}
-            {{- with (include "pods-api.extraEnv" . | fromYaml).variables }}
-            {{- toYaml . | nindent 12 }}
+            {{- range (include "pods-api.extraEnv" . | fromJson).variables }}
+            - {{ toJson . }}
             {{- end }}
           {{- if $hasSurge }}
           {{- /*

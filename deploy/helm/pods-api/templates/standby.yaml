@@ -45,7 +45,7 @@ spec:
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
             - {name: PODS_API_ADMIN, value: {{ include "pods-api.admin" . | quote }}}
-            {{- range (include "pods-api.extraEnv" . | fromYaml).variables }}
+            {{- range (include "pods-api.extraEnv" . | fromJson).variables }}
             {{- if ne .name "PODS_API_ADMIN" }}
             - {{ toJson . }}
             {{- end }}

@@ -42,8 +42,9 @@ fn pods_are_narrow_from_1_36_on_unless_a_kubeconfig_or_the_value_says_otherwise(
         (VERSION, "extraEnv: [{name: NOTE, value: --kubeconfig}]", NARROW, 4),
         (VERSION, "extraArgs: [--kubeconfig=/a], impersonateNode: true", NARROW, 4),
         (OLDEST_VERSION, "", WIDE, 2),
-        // Without the API, as with `helm template` alone, the version decides nothing.
-        ("1.38.0", "", WIDE, 2),
+        ("1.35.9", "", WIDE, 2),
+        ("1.36.0-eks-7f9249a", "", NARROW, 4),
+        ("1.37", "", NARROW, 4),
         ("1.35.0", "impersonateNode: true", NARROW, 4),
     ] {
         let objects = with_standby(kubernetes, values);
@@ -70,7 +71,7 @@ fn subchart_is_narrow_and_only_its_wide_role_reads_workloads() {
     if !has_helm() {
         return;
     }
-    let objects = render_as_subchart(&["--set=pods-api.agents.enabled=true", "--api-versions", POLICY_API]);
+    let objects = render_as_subchart(&["--set=pods-api.agents.enabled=true", "--kube-version", VERSION]);
 
     assert_eq!(used_accounts(&objects), NARROW);
     for role in of_kind(&objects, "ClusterRole") {

@@ -326,33 +326,25 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
 
     let chart = chart::path();
     let handover = "took over the sockets of the running server";
-    let wide = ["pods-api", "pods-api-standby"];
-    for follows_manual in [true, false] {
-        let upgrade = ["upgrade", "pods-api", chart.to_str().unwrap(), "--force-conflicts"];
-        helm_and_wait(&node, &[&upgrade[..], &["--reuse-values", "--rollback-on-failure"]].concat());
-        expect_pods_of_chart(&node, IMAGE, ["pods-api-narrow", "pods-api-standby-narrow"]);
-        expect_server(IMAGE);
-        assert!(deployed::log(&node).contains(handover));
-        expect_standby(&node, "ready to take over; reads as its node");
+    let narrow = ["pods-api-narrow", "pods-api-standby-narrow"];
+    let upgrade = ["upgrade", "pods-api", chart.to_str().unwrap(), "--force-conflicts"];
+    helm_and_wait(&node, &[&upgrade[..], &["--reuse-values", "--rollback-on-failure"]].concat());
+    expect_pods_of_chart(&node, IMAGE, narrow);
+    expect_server(IMAGE);
+    assert!(deployed::log(&node).contains(handover));
+    expect_standby(&node, "ready to take over; reads as its node");
 
-        if follows_manual {
-            let steps = commands("docs/upgrade.md", "### Roll back to 0.11.0").replace("REVISION", "1");
-            // `expect_server` has changed a field of Helm.
-            run_as_printed(&node, &steps, "--force-conflicts").unwrap();
-        } else {
-            helm(&node, &["rollback", "pods-api", "1", "--force-conflicts"]);
-        }
-        expect_server(release_image);
-        assert!(deployed::log(&node).contains(handover));
-        kubectl(
-            &node,
-            "patch -n kube-system daemonset/pods-api-standby --patch={\"spec\":{\"minReadySeconds\":null}}",
-        );
-        expect_pods_of_chart(&node, release_image, wide);
-        expect_standby(&node, "ready to take over");
-        assert!(!kubectl(&node, "get serviceaccounts,clusterroles -A").contains("-narrow"));
-        assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
-    }
+    // `expect_server` has changed a field of Helm.
+    run_as_printed(&node, &commands("docs/upgrade.md", "## Roll back"), "--force-conflicts").unwrap();
+    expect_server(release_image);
+    assert!(deployed::log(&node).contains(handover));
+    kubectl(
+        &node,
+        "patch -n kube-system daemonset/pods-api-standby --patch={\"spec\":{\"minReadySeconds\":null}}",
+    );
+    expect_pods_of_chart(&node, release_image, narrow);
+    expect_standby(&node, "ready to take over");
+    assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
 }
 
 #[test]
@@ -365,7 +357,11 @@ fn upgrade_rolls_back_if_the_cluster_lacks_constrained_impersonation() {
     deployed::load_image_of(&[&node], &released("pods-api"));
     deployed::tag_image(&node, &version);
     deployed::load_image(&node);
-    helm_and_wait(&node, &["install", "pods-api", released("deploy/helm/pods-api").to_str().unwrap()]);
+    let released_chart = released("deploy/helm/pods-api");
+    helm_and_wait(
+        &node,
+        &["install", "pods-api", released_chart.to_str().unwrap(), "--set=impersonateNode=false"],
+    );
     let upgrade = commands("docs/upgrade.md", "## Upgrade with Helm");
     let expect_server = |version: &str| {
         wait_until_ready(&node);
@@ -378,8 +374,9 @@ fn upgrade_rolls_back_if_the_cluster_lacks_constrained_impersonation() {
 
     // With `minReadySeconds=0`, a server that was ready for a moment would let the upgrade succeed.
     let failure = std::thread::scope(|scope| {
-        let failing =
-            scope.spawn(|| run_as_printed(&node, &upgrade, "--timeout=75s --set=minReadySeconds=20"));
+        let failing = scope.spawn(|| {
+            run_as_printed(&node, &upgrade, "--timeout=75s --set=minReadySeconds=20,impersonateNode=null")
+        });
         eventually("the new pod to name the value", TIMEOUT, || {
             deployed::log(&node).find("impersonateNode=false")
         });
