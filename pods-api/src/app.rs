@@ -3,6 +3,7 @@
 //! The main thread becomes the control thread. Its runtime drives the gRPC services other than Pods, the
 //! handover, and [`Server::supervise`]. The other threads belong to the modules.
 
+mod access_check;
 mod admin;
 mod api_server;
 mod check;
@@ -11,6 +12,7 @@ mod clock;
 mod cpu_wait;
 mod decoding;
 mod descriptors;
+mod entries;
 mod error;
 mod handover;
 mod health;
@@ -32,6 +34,7 @@ mod reflection;
 mod rollout;
 mod saved_rules;
 mod server;
+mod server_policy;
 mod socket_store;
 mod sockets;
 mod source_checks;
@@ -54,6 +57,7 @@ use std::time::Duration;
 
 use error::{AppError, EXIT_INTERNAL};
 use server::Server;
+use server_policy::ServerPolicy;
 use start::StartedParts;
 use telemetry::LogOutput;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
@@ -153,12 +157,6 @@ fn log_remarks(config: &Config) {
     for remark in check::remarks(config) {
         warn!("{remark}");
     }
-    // Not a warning, because many agents run as root.
-    if config.policy.is_about_pods() && config.is_socket_private() {
-        info!(
-            "pods that run as another user than the server cannot connect to the socket; --socket-mode 0666 lets them"
-        );
-    }
     for unknown in config::unknown_variables() {
         warn!(
             name = unknown.name,
@@ -193,6 +191,9 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     drop_capabilities(config, prepared.programs.is_some())?;
     let stage = start::start_basic_threads(config, log)?;
 
+    // This follows the drop of the capabilities, so that it fails if later reads of the entries would.
+    let policy = ServerPolicy::load(config)?;
+
     // This can need the thread for credentials. The sources then need the node's name and the saved pods.
     let corrected_name = prepared.node.complete(config).await;
     let node_name = prepared.node.name.clone();
@@ -213,6 +214,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     let StartedParts { admin, view, clients, objects, pipeline } = parts;
     let mut server = Server {
         config,
+        policy,
         clients,
         objects,
         pipeline,

@@ -29,7 +29,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::access::{Decision, Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
+use crate::access::{Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
 use crate::net::transport::{ListenerConfig, SocketGroup, TransportMode};
 use crate::pod::{Snapshot, SourceId};
 use crate::source::kernel::{CgroupRoot, EbpfConfig};
@@ -127,12 +127,12 @@ impl Config {
     /// Describes flags that are valid, but probably do not do what the user wants.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let mut remarks = self.policy.remarks();
-        let is_refused =
-            |peer| !matches!(self.policy.decide(peer, &Snapshot::default()), Decision::Granted(_));
-        if self.kubernetes_http.is_some() && is_refused(&Peer::anonymous()) {
+        let decision = self.policy.decide(&Peer::anonymous(), &Snapshot::default());
+        let admits_anonymous = decision.is_ok_and(|decision| decision.grant.is_some());
+        if self.kubernetes_http.is_some() && !admits_anonymous {
             remarks.push(
-                "--kubernetes-http allows nobody, because its callers are anonymous; add a rule like --allow unknown, \
-                 before rules about pods"
+                "--kubernetes-http allows nobody, because its callers are anonymous; add a rule like \
+                 --allow unknown,profile=redacted, before rules about pods"
                     .to_owned(),
             );
         }
@@ -150,9 +150,13 @@ impl Config {
             ));
         }
         let is_about_server = |rule: &Rule| matches!(rule.subject, Subject::Uid(_)) && !admits_others(&rule);
-        if self.socket_group.is_some() && self.policy.rules().iter().all(is_about_server) {
+        let admits_only_server =
+            self.policy.entry_directory().is_none() && self.policy.rules().iter().all(is_about_server);
+        if self.socket_group.is_some() && admits_only_server {
             remarks.push(
-                "no rule matches the members of --socket-group; add --allow 'gid=NUMBER;uid=0'".to_owned(),
+                "no rule matches the members of --socket-group; add the rule gid=NUMBER,profile=redacted before the \
+                 rule for root"
+                    .to_owned(),
             );
         }
         remarks

@@ -3,6 +3,9 @@
 //! `service` and `watch` enforce the decisions and limits. Only `peer` and `process` read data from the
 //! system.
 
+mod decision;
+mod entries;
+mod entry;
 mod grant;
 mod identity;
 mod peer;
@@ -15,15 +18,21 @@ mod rule;
 mod shares;
 #[doc(hidden)]
 pub mod testing;
+mod usage;
 
+pub(crate) use decision::{Decision, Undecided};
+pub(crate) use entries::{CurrentEntries, Entries, EntryFiles};
+pub(crate) use entry::{AccountName, DEFAULT_PROFILE, Entry, EntryEffect};
 pub use grant::{Grant, Operation};
 pub use identity::{Identify, Identity};
 pub(crate) use peer::lacks_peer_pidfd;
 pub use peer::{Peer, PeerKey};
-pub use policy::{Decision, Policy};
+pub use policy::Policy;
+pub(crate) use policy::{AwaitedPods, UsageSource};
 pub(crate) use process::{has_proc_of_this_namespace, is_alive};
 pub use rate::{RateClass, RateConfig, RateLimited};
 pub use resource::{Exhausted, Resource, ResourceLimits, Scope};
 pub use rule::{Rule, RuleError, Subject};
 pub(crate) use shares::CommonLimit;
 pub use shares::{Share, Shares, Taken};
+pub(crate) use usage::{MeteredConnection, UsageMeter, UsageTotals};

@@ -1,45 +1,82 @@
-//! Decides what a caller may do. The first rule about the caller counts. No I/O.
+//! Decides what a caller may do. No I/O.
+//!
+//! The first rule about the caller counts. If there is none, or if it is `uid=0` without an option, the entry
+//! of the caller's service account takes its place.
 //!
 //! For a rule about pods, the server must know whether the caller runs in a pod, and a caller can prevent
 //! that. For a rule about namespaces or service accounts, it must also have received that pod. If it does not
 //! know enough, it refuses the call, and decides again for the next one. It does not try later rules, because
-//! one of them could grant more.
+//! one of them could grant more. The same holds for entries, except that root is never refused for good.
 
 use std::cell::OnceCell;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::grant::Grant;
+use super::decision::{Binding, Decision, Undecided};
+use super::entries::{CurrentEntries, Entries};
+use super::entry::{AccountName, Entry, EntryEffect};
 use super::identity::Identity;
 use super::peer::Peer;
 use super::rule::{Rule, Subject};
-use crate::pod::{Record, Snapshot};
+use super::usage::{Usage, UsageMeter, UsageTotals};
+use crate::pod::{PodUid, Record, Snapshot};
 use crate::wire::number;
 use crate::wire::varint::text_of;
 
-/// The access policy.
+/// The access policy. Clones share the entries and the counters.
 #[derive(Debug, Clone)]
 pub struct Policy {
     rules: Vec<Rule>,
+    /// For each rule, in the same order.
+    usage_of_rules: Arc<[Usage]>,
+    /// For the callers that no rule and no entry is about.
+    usage_of_others: Arc<Usage>,
+    entries: Arc<CurrentEntries>,
+    /// `None` if there are never entries.
+    entry_directory: Option<PathBuf>,
     /// The name of the chart's value `access.accounts`, if the chart has set the rules.
     chart_accounts: Option<String>,
+    awaited_pods: AwaitedPods,
 }
 
-/// The policy's decision about a caller.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Decision {
-    /// The first rule about the caller allows this.
-    Granted(Arc<Grant>),
-    /// No rule is about the caller.
-    Refused,
-    /// The decision depends on this rule about pods, and the server does not know the caller's pod yet. Or it
-    /// does not know whether the caller runs in a pod, which does not change later.
-    Undecided(Arc<Grant>),
+/// The pods in which root waits until the server has received them, because an entry may apply to them.
+#[derive(Debug, Clone)]
+pub(crate) enum AwaitedPods {
+    /// All that the API server can have, except the server's own. There, `doctor` must work when no list
+    /// succeeds. In a node that runs in a pod, every process seems to be in that pod, which never arrives.
+    OfCluster { own: Option<PodUid> },
+    /// The server gets only static pods, which have no service account.
+    None,
+}
+
+/// What the callers of one rule or entry have done.
+#[derive(Debug)]
+pub(crate) struct UsageReport {
+    pub(crate) source: UsageSource,
+    pub(crate) totals: UsageTotals,
+}
+
+/// Whose callers a [`UsageReport`] counts.
+#[derive(Debug)]
+pub(crate) enum UsageSource {
+    Rule(Rule),
+    Entry(AccountName, Arc<Entry>),
+    /// The callers that no rule and no entry is about.
+    Others,
 }
 
 impl Policy {
     /// Creates a policy with these rules, in order.
     pub fn new(rules: Vec<Rule>) -> Self {
-        Self { rules, chart_accounts: None }
+        Self {
+            usage_of_rules: rules.iter().map(|_| Usage::default()).collect(),
+            rules,
+            usage_of_others: Arc::default(),
+            entries: Arc::default(),
+            entry_directory: None,
+            chart_accounts: None,
+            awaited_pods: AwaitedPods::OfCluster { own: None },
+        }
     }
 
     /// Creates a policy that allows everything for root and for the user of the server.
@@ -54,6 +91,29 @@ impl Policy {
     /// Records `--chart-accounts`.
     pub(crate) fn set_by_chart(self, chart_accounts: Option<String>) -> Self {
         Self { chart_accounts, ..self }
+    }
+
+    /// Records `--accounts-dir`.
+    pub(crate) fn with_entry_directory(self, entry_directory: Option<PathBuf>) -> Self {
+        Self { entry_directory, ..self }
+    }
+
+    pub(crate) fn awaiting(self, awaited_pods: AwaitedPods) -> Self {
+        Self { awaited_pods, ..self }
+    }
+
+    /// Returns a policy with the same entries, in which `first` come before the rules of this one.
+    pub(crate) fn after_rules(&self, first: &[Rule]) -> Self {
+        let Self { rules, usage_of_rules, .. } = Self::new([first, &self.rules].concat());
+        Self { rules, usage_of_rules, ..self.clone() }
+    }
+
+    pub(crate) fn entry_directory(&self) -> Option<&Path> {
+        self.entry_directory.as_deref()
+    }
+
+    pub(crate) fn entries(&self) -> &Arc<CurrentEntries> {
+        &self.entries
     }
 
     /// Returns the chart's value that admits a subject, as Helm's `--set` takes it.
@@ -98,9 +158,15 @@ impl Policy {
         })
     }
 
-    /// Whether a rule is about pods.
+    /// Returns a rule that is about all pods of an account, so that its entry has no effect.
+    pub(crate) fn rule_before(&self, account: &AccountName) -> Option<&Rule> {
+        let subject = account.subject().parse::<Rule>().ok()?.subject;
+        self.rules.iter().find(|rule| includes(&rule.subject, &subject))
+    }
+
+    /// Whether a rule is about pods, or there is an entry.
     pub fn is_about_pods(&self) -> bool {
-        self.rules.iter().any(Rule::is_about_pods)
+        self.rules.iter().any(Rule::is_about_pods) || !self.entries.load().is_empty()
     }
 
     /// Whether a rule is about the members of a group.
@@ -108,11 +174,74 @@ impl Policy {
         self.rules.iter().any(|rule| rule.subject == Subject::Gid(gid))
     }
 
-    /// Decides about a caller with the current pods. Only [`Decision::Undecided`] can change later.
-    pub fn decide(&self, peer: &Peer, pods: &Snapshot) -> Decision {
+    /// Decides about a caller with the current pods and entries.
+    pub(crate) fn decide(&self, peer: &Peer, pods: &Snapshot) -> Result<Decision, Undecided> {
+        let position = self.first_rule(peer, pods)?;
+        let rule = position.map(|position| &self.rules[position]);
+        let entries = self.entries.load();
+        let follows_entries = self.entry_directory.is_some() && rule.is_none_or(is_plain_root);
+        let binding = if follows_entries { self.bind(peer, pods, &entries, rule.is_some())? } else { None };
+
+        let account = binding.as_ref().and_then(|binding| binding.account.as_ref());
+        let (grant, usage) = match (account.and_then(|account| entries.get(account)), position) {
+            (Some(known), _) => match &known.entry.effect {
+                EntryEffect::Admits(grant) => (Some(grant), &*known.usage),
+                EntryEffect::Disabled | EntryEffect::Invalid(_) => (None, &*known.usage),
+            },
+            (None, Some(position)) => (Some(&self.rules[position].grant), &self.usage_of_rules[position]),
+            (None, None) => (None, &*self.usage_of_others),
+        };
+        Ok(Decision { grant: grant.cloned(), meter: usage.meter().clone(), binding })
+    }
+
+    /// Whether the entries now say something else about a caller than when the policy decided.
+    pub(crate) fn is_outdated(&self, decision: &Decision, peer: &Peer, pods: &Snapshot) -> bool {
+        let Some(then) = &decision.binding else { return false };
+        let entries = self.entries.load();
+        let entry = match &then.account {
+            // The pod may be gone by now.
+            Some(account) => entries.get(account).map(|known| known.entry.clone()),
+            None => match self.bind(peer, pods, &entries, decision.grant.is_some()) {
+                Ok(now) => now.and_then(|now| now.entry),
+                Err(_) => return true,
+            },
+        };
+        entry.as_ref().map(|entry| &entry.effect) != then.entry.as_ref().map(|entry| &entry.effect)
+    }
+
+    /// Finds the account and the entry of a caller. Returns `None` if no entry can ever apply to it.
+    /// `is_admitted_as_root` is whether the rule for root admits it otherwise.
+    fn bind(
+        &self,
+        peer: &Peer,
+        pods: &Snapshot,
+        entries: &Entries,
+        is_admitted_as_root: bool,
+    ) -> Result<Option<Binding>, Undecided> {
+        let Some(uid) = peer.pod() else {
+            // Nothing admits such a process either way, but it should learn why no entry does.
+            let is_unidentified = !peer.is_known() && peer.user().is_some();
+            let may_have_entry = is_unidentified && !is_admitted_as_root && !entries.is_empty();
+            return if may_have_entry { Err(Undecided::Entries) } else { Ok(None) };
+        };
+
+        let Some(pod) = pods.get_or_deleted(uid.as_str()) else {
+            let must_wait = !entries.is_empty() && (!is_admitted_as_root || self.awaited_pods.contains(uid));
+            if must_wait {
+                return Err(Undecided::Entries);
+            }
+            return Ok(Some(Binding { account: None, entry: None }));
+        };
+        let account = AccountName::of(pod);
+        let entry = entries.get(&account).map(|known| known.entry.clone());
+        Ok(Some(Binding { account: Some(account), entry }))
+    }
+
+    /// Returns the position of the first rule that is about a caller.
+    fn first_rule(&self, peer: &Peer, pods: &Snapshot) -> Result<Option<usize>, Undecided> {
         // Read at most once, because a pod can have a megabyte of labels.
         let account = OnceCell::new();
-        for rule in &self.rules {
+        for (position, rule) in self.rules.iter().enumerate() {
             let is_about = match (&rule.subject, &peer.identity) {
                 (Subject::Uid(uid), _) => peer.uid == *uid,
                 (Subject::Gid(gid), _) => peer.is_in_group(*gid),
@@ -121,22 +250,44 @@ impl Policy {
                 (_, Identity::Host) => false,
                 // The caller may run in that pod. A process can make itself unknown by exiting after it has
                 // connected.
-                (_, Identity::Unknown) => return Decision::Undecided(rule.grant.clone()),
+                (_, Identity::Unknown) => return Err(Undecided::Rule(rule.grant.clone())),
                 (Subject::PodUid(wanted), Identity::Pod { uid, .. }) => wanted == uid,
                 // A rule about a namespace or a service account needs the pod itself.
                 (subject, Identity::Pod { uid, .. }) => {
                     let Some(pod) = pods.get(uid.as_str()) else {
-                        return Decision::Undecided(rule.grant.clone());
+                        return Err(Undecided::Rule(rule.grant.clone()));
                     };
                     let names_its_namespace = *subject == Subject::Namespace(pod.namespace().clone());
                     names_its_namespace || subject == account.get_or_init(|| account_of(pod))
                 }
             };
             if is_about {
-                return Decision::Granted(rule.grant.clone());
+                return Ok(Some(position));
             }
         }
-        Decision::Refused
+        Ok(None)
+    }
+
+    /// Counts for the callers about which the policy cannot decide yet.
+    pub(crate) fn meter_of_undecided(&self) -> &UsageMeter {
+        self.usage_of_others.meter()
+    }
+
+    /// Returns what the callers of each rule, those of each entry, and all others have done. Leaves out a rule
+    /// that has the subject of an earlier one, because it has no callers.
+    pub(crate) fn usage(&self) -> Vec<UsageReport> {
+        let mut reports = Vec::new();
+        let mut add = |source, usage: &Usage| reports.push(UsageReport { source, totals: usage.totals() });
+        for (position, rule) in self.rules.iter().enumerate() {
+            if self.rules[..position].iter().all(|earlier| earlier.subject != rule.subject) {
+                add(UsageSource::Rule(rule.clone()), &self.usage_of_rules[position]);
+            }
+        }
+        for (account, known) in self.entries.load().of_accounts() {
+            add(UsageSource::Entry(account.clone(), known.entry.clone()), &known.usage);
+        }
+        add(UsageSource::Others, &self.usage_of_others);
+        reports
     }
 
     /// Returns the subject of the narrowest rule that would be about a caller.
@@ -147,6 +298,20 @@ impl Policy {
             None => Subject::PodUid(uid.clone()),
         }
     }
+}
+
+impl AwaitedPods {
+    fn contains(&self, uid: &PodUid) -> bool {
+        let Self::OfCluster { own } = self else { return false };
+        // The API server gives each pod a UUID. Only the kubelet makes such a hash, for a static pod.
+        let is_static = uid.as_str().len() == 32 && uid.as_str().bytes().all(|byte| byte.is_ascii_hexdigit());
+        !is_static && own.as_ref() != Some(uid)
+    }
+}
+
+/// Whether a rule is `uid=0` without an option.
+fn is_plain_root(rule: &Rule) -> bool {
+    rule.subject == Subject::Uid(0) && !rule.grant.rule.contains(',')
 }
 
 /// Whether `wide` is the same subject as `narrow`, or the namespace of that service account.
@@ -194,9 +359,10 @@ mod tests {
     /// The text of the rule that counts, `-` for refused, `?rule` for undecided.
     fn decision(policy: &Policy, peer: &Peer) -> String {
         match policy.decide(peer, &pods()) {
-            Decision::Granted(grant) => grant.rule.to_string(),
-            Decision::Refused => "-".to_owned(),
-            Decision::Undecided(grant) => format!("?{}", grant.rule),
+            Ok(Decision { grant: Some(grant), .. }) => grant.rule.to_string(),
+            Ok(_) => "-".to_owned(),
+            Err(Undecided::Rule(grant)) => format!("?{}", grant.rule),
+            Err(Undecided::Entries) => "?".to_owned(),
         }
     }
 
@@ -229,7 +395,7 @@ mod tests {
         let pods = snapshot_of(&[pod]);
         let [one, many] = [1, 100].map(|rules| {
             let policy = policy(&vec!["serviceaccount=shop/other"; rules]);
-            cpu_time(|| assert_eq!(policy.decide(&in_pod("u-1"), &pods), Decision::Refused))
+            cpu_time(|| assert!(policy.decide(&in_pod("u-1"), &pods).unwrap().grant.is_none()))
         });
         assert!(many < 10 * one, "{one:?} for one rule, {many:?} for 100");
     }
@@ -275,6 +441,98 @@ mod tests {
         assert_eq!(decision(&policy(&["uid=0", "gid=0", "uid=65534"]), &Peer::anonymous()), "-");
         assert_eq!(decision(&policy(&["uid=0", "unknown"]), &Peer::anonymous()), "unknown");
         assert_eq!(decision(&policy(&["namespace=shop", "uid=0"]), &Peer::on_host(0, 0)), "uid=0");
+    }
+
+    const AGENT: &str = "{serviceAccount: monitoring/agent, methods: [get], profile: ''}";
+    const AGENT_RULE: &str = "serviceaccount=monitoring/agent,methods=get";
+
+    fn with_entry(rules: &[&str], entry: &str) -> Policy {
+        let policy = policy(rules).with_entry_directory(Some("/accounts".into()));
+        policy.entries.replace_by_texts(&[("agent", entry)]);
+        policy
+    }
+
+    fn root(peer: Peer) -> Peer {
+        Peer { uid: 0, ..peer }
+    }
+
+    #[test]
+    fn entry_applies_without_a_rule_and_in_place_of_plain_root() {
+        let agent = in_pod("u-agent");
+        for (rule, of_user, of_root) in [
+            ("uid=0", AGENT_RULE, AGENT_RULE),
+            ("uid=7", AGENT_RULE, AGENT_RULE),
+            ("uid=0,methods=list", AGENT_RULE, "uid=0,methods=list"),
+            ("gid=100", "gid=100", "gid=100"),
+            ("namespace=monitoring", "namespace=monitoring", "namespace=monitoring"),
+        ] {
+            let policy = with_entry(&[rule], AGENT);
+            assert_eq!(decision(&policy, &agent), of_user, "{rule}");
+            assert_eq!(decision(&policy, &root(agent.clone())), of_root, "{rule}");
+        }
+        assert_eq!(decision(&with_entry(&["uid=0"], AGENT), &Peer::of_pod("u-agent".into())), AGENT_RULE);
+    }
+
+    #[test]
+    fn entry_that_denies_its_account_denies_root_there_and_nowhere_else() {
+        for rest in ["enabled: false", "methods: [put]"] {
+            let policy = with_entry(&["uid=0"], &format!("{{serviceAccount: monitoring/agent, {rest}}}"));
+            assert_eq!(decision(&policy, &in_pod("u-agent")), "-");
+            assert_eq!(decision(&policy, &root(in_pod("u-agent"))), "-");
+            for other in [in_pod("u-plain"), peer(Identity::Host), peer(Identity::Unknown)] {
+                assert_eq!(decision(&policy, &root(other)), "uid=0");
+            }
+        }
+    }
+
+    #[test]
+    fn root_waits_only_for_a_pod_that_can_arrive_with_an_entry() {
+        let own = AwaitedPods::OfCluster { own: Some("u-own".into()) };
+        let policy = with_entry(&["uid=0"], AGENT).awaiting(own);
+        let static_uid = "0123456789abcdef0123456789abcdef";
+        for (uid, expected) in [("u-new", "?"), ("u-own", "uid=0"), (static_uid, "uid=0")] {
+            assert_eq!(decision(&policy, &root(in_pod(uid))), expected, "{uid}");
+            assert_eq!(decision(&policy, &in_pod(uid)), "?", "{uid}");
+        }
+        assert_eq!(decision(&policy.clone().awaiting(AwaitedPods::None), &root(in_pod("u-new"))), "uid=0");
+        policy.entries.replace_by_texts(&[]);
+        assert_eq!(decision(&policy, &root(in_pod("u-new"))), "uid=0");
+    }
+
+    #[test]
+    fn decision_is_outdated_only_if_the_entry_of_its_account_has_changed() {
+        let other = ("other", "serviceAccount: shop/other");
+        let commented = format!("{AGENT} # comment");
+        for (files, expected) in [
+            (vec![("agent", AGENT), other], false),
+            (vec![("renamed", &*commented)], false),
+            (vec![("agent", "serviceAccount: monitoring/agent")], true),
+            (vec![("agent", "{")], true),
+            (vec![other], true),
+        ] {
+            let policy = with_entry(&["gid=7", "uid=0"], AGENT);
+            let by_rule = Peer { gid: 7, ..in_pod("u-agent") };
+            let peers = [root(in_pod("u-agent")), root(in_pod("u-plain")), by_rule];
+            let decisions = peers.each_ref().map(|peer| (peer, policy.decide(peer, &pods()).unwrap()));
+            policy.entries.replace_by_texts(&files);
+            // The pods are gone.
+            let outdated =
+                decisions.map(|(peer, then)| policy.is_outdated(&then, peer, &Snapshot::default()));
+            assert_eq!(outdated, [expected, false, false], "{files:?}");
+        }
+    }
+
+    #[test]
+    fn first_entry_outdates_root_that_has_connected_before_its_pod_arrived() {
+        let policy = policy(&["uid=0"]).with_entry_directory(Some("/accounts".into()));
+        let peers = ["u-agent", "u-new", "u-plain"].map(|uid| root(in_pod(uid)));
+        let decisions =
+            peers.each_ref().map(|peer| (peer, policy.decide(peer, &Snapshot::default()).unwrap()));
+        policy.entries.replace_by_texts(&[("agent", AGENT)]);
+        assert_eq!(
+            decisions.map(|(peer, then)| policy.is_outdated(&then, peer, &pods())),
+            [true, true, false]
+        );
     }
 
     #[test]
@@ -365,7 +623,7 @@ mod tests {
             let subject = Policy::narrowest_subject(&peer, &pods());
             assert_eq!(subject.to_string(), expected);
             let rule = expected.parse().unwrap();
-            assert!(matches!(Policy::new(vec![rule]).decide(&peer, &pods()), Decision::Granted(_)));
+            assert!(Policy::new(vec![rule]).decide(&peer, &pods()).unwrap().grant.is_some());
         }
     }
 }

@@ -1,10 +1,18 @@
 //! Implementations of the traits of `kernel`, for tests, benchmarks and the standby, which run without it.
+//! Also gives tests entries without files.
 
 use std::os::fd::BorrowedFd;
 use std::task::Waker;
 
 use super::identity::{Identify, Identity};
+use super::policy::Policy;
 use crate::pod::{CgroupId, Locate, Located, Pid, PodLocation, Snapshot};
+
+/// Gives a policy the entries of these files, each with its name and its text.
+pub fn with_entries(policy: Policy, files: &[(&str, &str)]) -> Policy {
+    policy.entries().replace_by_texts(files);
+    policy.with_entry_directory(Some("/accounts".into()))
+}
 
 /// Finds no processes.
 #[derive(Debug, Clone, Copy, Default)]

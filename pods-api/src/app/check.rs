@@ -4,11 +4,13 @@ use std::io::{self, Write as _};
 use std::net::{IpAddr, UdpSocket};
 use std::process::ExitCode;
 
+use super::entries::EntryReader;
 use super::fail;
-use crate::access::lacks_peer_pidfd;
+use crate::access::{Entries, lacks_peer_pidfd};
 use crate::app::privileges::may_set_group;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE};
 use crate::source::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
+use crate::util::blocking::Blocking;
 
 /// Describes settings that do not work as they seem to, anywhere or with this kernel.
 pub(super) fn remarks(config: &Config) -> Vec<String> {
@@ -17,15 +19,15 @@ pub(super) fn remarks(config: &Config) -> Vec<String> {
     if config.policy.is_about_pods() && is_without_ebpf && lacks_peer_pidfd() {
         remarks.push(
             "before Linux 6.5 and without eBPF, an --allow rule about pods refuses every caller on a UNIX socket that \
-             starts after the server; use eBPF, or admit these callers by uid= or gid=, before that rule"
+             starts after the server; use eBPF, or put a rule like gid=NUMBER,profile=redacted before that rule"
                 .to_owned(),
         );
     }
     remarks
 }
 
-/// Prints what in the configuration may be a mistake, and then that it is valid. Fails if the server could
-/// not give its socket to the configured group.
+/// Prints the entries, what in the configuration may be a mistake, and then that it is valid. Fails if the
+/// server could not give its socket to the configured group.
 pub(super) fn report(config: &Config) -> ExitCode {
     let mut warnings = remarks(config);
     for unknown in config::unknown_variables() {
@@ -36,6 +38,18 @@ pub(super) fn report(config: &Config) -> ExitCode {
         warnings.push(format!("{flag}: does not exist on this machine"));
     }
     let mut output = io::stdout().lock();
+    match read_entries(config) {
+        Ok(entries) => {
+            for entry in entries.iter() {
+                if entry.is_invalid() {
+                    warnings.push(entry.to_string());
+                } else {
+                    let _ = writeln!(output, "{entry}");
+                }
+            }
+        }
+        Err(warning) => warnings.push(warning),
+    }
     for warning in &warnings {
         let _ = writeln!(output, "warning: {warning}");
     }
@@ -55,6 +69,17 @@ pub(super) fn report(config: &Config) -> ExitCode {
     let caveat = if warnings.is_empty() { "" } else { ", but see the warnings" };
     let _ = writeln!(output, "the configuration is valid{caveat}");
     ExitCode::SUCCESS
+}
+
+fn read_entries(config: &Config) -> Result<Entries, String> {
+    let reader = EntryReader::new(&config.policy, Blocking::Other);
+    let Some((mut reader, directory)) = reader.zip(config.policy.entry_directory()) else {
+        return Ok(Entries::default());
+    };
+    let entries = reader.read_now(&Entries::default());
+    entries.map_err(|error| {
+        format!("--accounts-dir {}: {error}; the server would not start", directory.display())
+    })
 }
 
 /// Returns the flags, with their values, that name a file, an address or a cgroup that this machine does not

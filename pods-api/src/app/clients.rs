@@ -1,9 +1,11 @@
 //! Serves gRPC clients, on the server's own socket and on that of the kubelet, and clients of the Kubernetes
 //! API.
 
+use std::os::fd::AsFd as _;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use rustix::process::{PidfdFlags, getpid, pidfd_open};
 use tonic::service::Routes;
 use tracing::warn;
 
@@ -17,10 +19,11 @@ use super::privileges::with_own_user_limits;
 use super::reflection::with_reflection;
 use super::sockets::{Listeners, NamedSockets};
 use super::watchdog::WatchedThread;
-use crate::access::{Policy, Shares};
+use crate::access::{AwaitedPods, Grant, Identify, Identity, Shares};
 use crate::api::grpc::GrpcServer;
 use crate::config::Config;
 use crate::net::transport::{Listener, Reactor, ReactorConfig, ReactorResources, ShutdownOutcome};
+use crate::pod::{Pid, SourceId};
 use crate::service::{RefusalLog, Service};
 use crate::source::kernel::{ContainerThread, Locator};
 use crate::util::blocking::Blocking;
@@ -69,7 +72,9 @@ impl ClientServer {
         pipeline: &Pipeline,
         addresses: TcpAddresses,
     ) -> Result<Self, AppError> {
-        warn_of_hidden_identities(&config.policy);
+        for rule in config.policy.rules() {
+            warn_of_hidden_identity(&rule.grant);
+        }
         let locator = Arc::new(Locator::new(
             config.cgroup_root.clone(),
             pipeline.kernel.view.clone(),
@@ -87,7 +92,7 @@ impl ClientServer {
             store: pipeline.store.clone(),
             hub: pipeline.hub.clone(),
             lists: pipeline.lists.clone(),
-            policy: config.policy.clone(),
+            policy: config.policy.clone().awaiting(awaited_pods(config, &*locator)),
             identify: locator.clone(),
             locate: locator,
             has_sandboxes: config.cri.is_some(),
@@ -256,10 +261,20 @@ fn start_kubernetes_api(
     Ok(Some(Arc::new(endpoint)))
 }
 
-fn warn_of_hidden_identities(policy: &Policy) {
-    for grant in policy.rules().iter().map(|rule| &rule.grant) {
-        if let Some(field) = grant.hidden_identity() {
-            warn!(rule = %grant.rule, field, "this access rule hides a field that identifies pods, so clients of watches cannot distinguish them");
-        }
+/// Returns the pods that can arrive with a service account.
+fn awaited_pods(config: &Config, identify: &dyn Identify) -> AwaitedPods {
+    if !config.sources.contains(&SourceId::ApiServer) && !config.sources.contains(&SourceId::Upstream) {
+        return AwaitedPods::None;
+    }
+    let own_process = Pid::new(getpid().as_raw_pid()).zip(pidfd_open(getpid(), PidfdFlags::empty()).ok());
+    match own_process.map(|(pid, pidfd)| identify.identify(pid, pidfd.as_fd())) {
+        Some(Identity::Pod { uid, .. }) => AwaitedPods::OfCluster { own: Some(uid) },
+        _ => AwaitedPods::OfCluster { own: None },
+    }
+}
+
+pub(super) fn warn_of_hidden_identity(grant: &Grant) {
+    if let Some(field) = grant.hidden_identity() {
+        warn!(rule = %grant.rule, field, "this access rule hides a field that identifies pods, so clients of watches cannot distinguish them");
     }
 }

@@ -48,6 +48,9 @@ pub(super) enum AppError {
     /// The state directory has the secrets of another node, and they cannot be moved aside.
     #[error("{} has the CA key and the token of another node; delete `ca` and `token` there", .directory.display())]
     ForeignSecrets { directory: PathBuf, source: io::Error },
+    /// Without its entries, the server would not restrict the agents that run as root.
+    #[error("--accounts-dir {}: cannot read the entries; give a directory, which can be empty", .directory.display())]
+    Entries { directory: PathBuf, source: io::Error },
     /// The standby does not know where agents call.
     #[error(
         "the standby needs the address of the server; give the same --kubernetes-listen, such as 10.0.0.7:10270"

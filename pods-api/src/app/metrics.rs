@@ -3,6 +3,7 @@
 //! Each module keeps its own plain counters, and a scrape reads them. So no value is stored twice, and no
 //! other module depends on the exposition format.
 
+mod access;
 mod kernel;
 mod pods;
 mod process;
@@ -11,6 +12,7 @@ mod scrape;
 mod sources;
 mod transport;
 
+pub(crate) use access::access;
 pub(crate) use kernel::{ebpf, kernel};
 pub(crate) use pods::{namespaces, outage, store, watch};
 pub(crate) use process::{caches, checks, cpu_wait, log, memory_limit, process};

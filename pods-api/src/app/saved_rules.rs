@@ -2,33 +2,58 @@
 //!
 //! The standby and the server are not replaced at the same moment, so either can have the newer rules. The
 //! standby refuses the requests that a rule decides, so it is safe with the rules of both. The file is a JSON
-//! list with the first part of each rule, such as `namespace=shop`.
+//! list with the first part of each rule, such as `namespace=shop`. An entry counts as a rule for its service
+//! account.
 
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::access::{Policy, Rule};
+use crate::access::{AccountName, Entries, Policy, Rule};
 use crate::api::kubernetes::network::update_file;
 use crate::config::Config;
 use crate::state::BackgroundFile;
 
 const FILE: &str = "ruled-callers";
 
-pub(super) fn save(config: &Config) {
-    let Some(directory) = config.kubernetes_tls.as_ref().map(|tls| &tls.state_directory) else { return };
-    if let Err(error) = write(directory, &config.policy) {
-        tracing::warn!(%error, "cannot save the access rules, so a standby serves nobody; free space");
-        // With the old rules, it could give a caller too much. An empty file needs no space.
-        let _ = File::create(directory.join(FILE));
-        // This is repeated until it succeeds.
-        BackgroundFile::new(directory, FILE).save(&subjects(&config.policy));
-    }
+/// The server's end of the file.
+#[derive(Clone)]
+pub(super) struct SavedRules {
+    directory: PathBuf,
+    /// Whether a write has ever failed. Writes do not overlap, and no other memory depends on it.
+    has_failed: Arc<AtomicBool>,
 }
 
-fn write(directory: &Path, policy: &Policy) -> io::Result<()> {
-    let text = serde_json::json!(subjects(policy)).to_string();
-    update_file(directory, FILE, &text, 0o600)
+impl SavedRules {
+    /// Returns `None` if there can be no standby.
+    pub(super) fn new(config: &Config) -> Option<Self> {
+        let directory = config.kubernetes_tls.as_ref()?.state_directory.clone();
+        Some(Self { directory, has_failed: Arc::default() })
+    }
+
+    /// Returns a call that saves the rules of `policy` and the accounts of `entries`, and blocks meanwhile.
+    pub(super) fn saver(&self, policy: &Policy, entries: &Entries) -> impl FnOnce() + Send + use<> {
+        let mut subjects = subjects(policy);
+        subjects.extend(entries.accounts().map(AccountName::subject));
+        let this = self.clone();
+        move || this.write(&subjects)
+    }
+
+    fn write(&self, subjects: &[String]) {
+        let text = serde_json::json!(subjects).to_string();
+        if let Err(error) = update_file(&self.directory, FILE, &text, 0o600) {
+            tracing::warn!(%error, "cannot save the access rules, so a standby serves nobody; free space");
+            // With the old rules, it could give a caller too much. An empty file needs no space.
+            let _ = File::create(self.directory.join(FILE));
+            self.has_failed.store(true, Ordering::Relaxed);
+        }
+        // This is repeated until it succeeds. It also replaces older rules that still wait for their retry.
+        if self.has_failed.load(Ordering::Relaxed) {
+            BackgroundFile::new(&self.directory, FILE).save(&subjects);
+        }
+    }
 }
 
 /// Whether a server has saved its rules.
@@ -50,7 +75,7 @@ pub(super) fn load(directory: &Path, own: &Policy) -> Result<Policy, String> {
             path.display()
         ));
     };
-    Ok(Policy::new([&saved, own.rules()].concat()))
+    Ok(own.after_rules(&saved))
 }
 
 /// Returns `None` unless the text is a list in which every entry is a valid rule.

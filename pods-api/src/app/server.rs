@@ -3,7 +3,7 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use futures_util::future::join;
+use futures_util::future::{join, join3};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
@@ -15,11 +15,12 @@ use super::malloc::{FreeMemory, return_free_pages};
 use super::node_name::CorrectedName;
 use super::objects::ObjectTasks;
 use super::pipeline::Pipeline;
+use super::server_policy::ServerPolicy;
 use super::socket_store::SocketStore;
 use super::sockets::{Listeners, Ports};
 use super::stage::{SharedStage, Stage};
 use super::status_view::StatusView;
-use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, clock, every, saved_rules};
+use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, clock, every};
 use crate::config::Config;
 use crate::net::transport::Listener;
 use crate::pod::idle::SWEEP_INTERVAL;
@@ -31,6 +32,7 @@ use crate::util::supervisor::{self, supervised};
 /// All running parts.
 pub(super) struct Server<'a> {
     pub(super) config: &'a Config,
+    pub(super) policy: ServerPolicy<'a>,
     pub(super) clients: ClientServer,
     pub(super) objects: ObjectTasks,
     pub(super) pipeline: Pipeline,
@@ -58,6 +60,8 @@ impl Server<'_> {
     pub(super) async fn accept(&mut self, listeners: Listeners) -> HandoverSocket {
         let save_revision = self.pipeline.revision_saver();
         save_revision();
+        // The entries may have changed while this server waited for its turn.
+        self.policy.update(&self.clients).await;
 
         // Clients that have waited for this server must not find it unhealthy.
         if self.pipeline.store.readiness().is_ready() {
@@ -75,7 +79,7 @@ impl Server<'_> {
         }
         self.pipeline.sources.start_saving();
         let handover = HandoverSocket::bind(self.config);
-        saved_rules::save(self.config);
+        self.policy.save();
 
         // The admin listener comes last, because a request for /readyz may be waiting already.
         self.clients.until_addresses_started().await;
@@ -93,10 +97,11 @@ impl Server<'_> {
         handover: HandoverSocket,
         corrected_name: &CorrectedName,
     ) -> Ending {
-        let Self { config, clients, pipeline, ports, view, store, .. } = self;
+        let Self { config, policy, clients, pipeline, ports, view, store, .. } = self;
         let server = OfferingServer { config, clients, ports, view, saver: pipeline.sources.save_trigger() };
-        // These two never return. The loop only drives them.
-        let mut background = pin!(join(
+        // These never return. The loop only drives them.
+        let mut background = pin!(join3(
+            supervised("entries", policy.follow(clients)),
             supervised("state directory", maintain_state_directory(pipeline.revision_saver())),
             supervised("saved clock", clock::keep_saved(config.state_directory.as_deref())),
         ));

@@ -2,8 +2,8 @@
 //!
 //! The kernel decides who gets a connection (see `net/tcp_port`), so no check delays a takeover. With its
 //! first connection, the standby reads the CA, the access rules and the views from the state directory. It
-//! drops them when the server is back. One thread serves, and the standby writes no file. At rest, it only
-//! checks its [`contact`] with the API server.
+//! drops them when the server is back. It follows the entries as the server does. One thread serves, and the
+//! standby writes no file. At rest, it only checks its files and its [`contact`] with the API server.
 
 mod contact;
 mod listeners;
@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::info;
 
@@ -25,6 +26,7 @@ use self::contact::Contact;
 use self::listeners::StandbyListeners;
 use self::status::{StandbyState, StandbyStatus};
 use super::api_server::ApiServerAccess;
+use super::entries::EntryReader;
 use super::malloc::return_free_pages;
 use super::node::LocalNode;
 use super::privileges::{self, PrivilegedWork};
@@ -62,7 +64,11 @@ struct Standby<'a> {
     unknown: &'a [String],
     node: LocalNode,
     access: Arc<ApiServerAccess>,
+    /// `None` without `--accounts-dir`.
+    entries: Option<EntryReader>,
     takeover: Option<Takeover>,
+    /// The earlier takeovers that still have connections.
+    ending: JoinSet<()>,
     /// Why the last connection could not be served.
     failure: Option<String>,
 }
@@ -110,7 +116,17 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
     info!(version = env!("CARGO_PKG_VERSION"), admin, node = %node.name, "serving");
 
     let mut contact = contact::watch(access.clone().client(), identity, &node.name);
-    let mut standby = Standby { config, tls, unknown, node, access, takeover: None, failure: None };
+    let mut standby = Standby {
+        config,
+        tls,
+        unknown,
+        node,
+        access,
+        entries: EntryReader::new(&config.policy, Blocking::Disk),
+        takeover: None,
+        ending: JoinSet::new(),
+        failure: None,
+    };
     let mut listeners = StandbyListeners::new(tls);
     crate::util::scheduling::ask_for_short_slice();
     standby.serve_until(signal, &mut listeners, &mut contact, &status).await?;
@@ -161,7 +177,7 @@ impl Standby<'_> {
                 accepted = listeners.accept() => {
                     match accepted {
                         Ok(connection) => {
-                            self.serve(connection);
+                            self.serve(connection).await;
                             accept_error = None;
                         }
                         Err(error) => accept_error = Some(error),
@@ -181,8 +197,9 @@ impl Standby<'_> {
     }
 
     /// Serves a connection, and begins a takeover if it is the first one. Closes it if that fails.
-    fn serve(&mut self, connection: (TcpStream, SocketAddr)) {
+    async fn serve(&mut self, connection: (TcpStream, SocketAddr)) {
         if self.takeover.is_none() {
+            self.update_entries().await;
             match self.take_over() {
                 Ok(takeover) => {
                     self.takeover = Some(takeover);
@@ -193,6 +210,15 @@ impl Standby<'_> {
         }
         if let Some(takeover) = &mut self.takeover {
             takeover.connections.serve(connection);
+        }
+    }
+
+    /// Applies a change of the entries, if there is one. The connections of its accounts then close.
+    async fn update_entries(&mut self) {
+        if let Some(reader) = &mut self.entries
+            && let Some(next) = reader.read_change().await
+        {
+            reader.apply(next);
         }
     }
 
@@ -230,6 +256,7 @@ impl Standby<'_> {
         accept_error: Option<io::Error>,
         status: &StandbyStatus,
     ) -> Instant {
+        self.update_entries().await;
         let mut state = listeners.check(contact.has_reached);
         if let Some(error) = accept_error {
             state = StandbyState::Unable(format!("cannot accept connections: {error}"));
@@ -249,8 +276,14 @@ impl Standby<'_> {
         if let Some(problem) = listeners.stranger() {
             problems.push(problem);
         }
+        if let Some(problem) = &**self.config.policy.entries().read_failure.load() {
+            problems.push(problem.clone());
+        }
 
-        let interval = if state == StandbyState::Waiting { REST_INTERVAL } else { CHECK_INTERVAL };
+        // As long as there are connections, a change of the entries must reach them soon.
+        while self.ending.try_join_next().is_some() {}
+        let is_at_rest = state == StandbyState::Waiting && self.ending.is_empty();
+        let interval = if is_at_rest { REST_INTERVAL } else { CHECK_INTERVAL };
         let next_check = Instant::now() + interval;
         status.set(state, problems);
         next_check
@@ -288,7 +321,7 @@ impl Standby<'_> {
     /// Ends the takeover, if there is one. Its watches stay for `delay`.
     fn end_takeover(&mut self, delay: Duration) {
         if let Some(takeover) = self.takeover.take() {
-            tokio::spawn(takeover.connections.finish(delay));
+            self.ending.spawn(takeover.connections.finish(delay));
         }
     }
 

@@ -123,6 +123,7 @@ impl StatusView {
         checks.push(self.kernel_check(now));
         checks.push(self.ebpf_check());
         checks.push(self.listener_check(reactor.accepting));
+        checks.push(super::access_check::access(&self.service, &self.kernel, now));
         checks.push(transport_check(&reactor, self.reactor.copy_reason(), self.stage.get()));
         if let Some(kubernetes) = self.kubernetes() {
             checks.push(kubernetes.status());
@@ -256,6 +257,7 @@ impl StatusView {
             metrics::kubernetes_requests(scrape, kubernetes.server.requests())?;
             metrics::agents(scrape, kubernetes.agents.as_deref())?;
         }
+        metrics::access(scrape, &self.service.policy)?;
         metrics::refusals(scrape, &self.service.refusals)?;
         let closed_at_once = self.reactor.status().workers.iter().map(|worker| worker.counters.refused).sum();
         metrics::shares(scrape, &self.service, closed_at_once)?;

@@ -38,7 +38,7 @@ pub(super) enum LinuxNamespaceError {
     Unreadable(PathBuf, io::Error),
     #[error(
         "no running container has this namespace, or it is one of the node\nthe sandbox starts only after the CNI \
-         plugins have run, so a plugin must use K8S_POD_UID. If your access rule lacks the method watch, run this as root"
+         plugins have run, so a plugin must use K8S_POD_UID. If your entry or access rule lacks the method watch, add it"
     )]
     NoPod,
     #[error("several pods have processes in this namespace; give one of their UIDs: {}", .0.join(" "))]

@@ -142,6 +142,12 @@ pub struct ServeArgs {
     #[arg(long, env = "PODS_API_ALLOW", value_delimiter = ';', value_name = "RULE", help_heading = ACCESS,
           value_parser = parse_rule)]
     pub(super) allow: Vec<Rule>,
+    /// Directory with a file for each service account whose pods may call, in YAML or JSON, such as
+    /// `serviceAccount: monitoring/agent`. Such an entry applies if no rule matches, and in place of the rule
+    /// `uid=0`. Changes of the files need no restart. Add --socket-mode 0666, so that every user can connect
+    /// [default: none]
+    #[arg(long, env = "PODS_API_ACCOUNTS_DIR", value_name = "DIR", help_heading = ACCESS)]
+    pub(super) accounts_dir: Option<PathBuf>,
     /// Name of the Helm chart's value that admits service accounts. The chart sets this, so that the error of
     /// a denied call can show the value
     #[arg(long, env = "PODS_API_CHART_ACCOUNTS", value_name = "VALUE", help_heading = ACCESS)]
@@ -186,8 +192,8 @@ pub struct ServeArgs {
     pub(super) caller_share: u8,
 
     /// Address of /metrics, /status, /healthz and /readyz; `off` for no listener. They need no credentials,
-    /// and name moved agents, their service accounts, and pods and manifests that have problems [default:
-    /// 127.0.0.1:9477; off if --socket is not the default]
+    /// and name the access rules and entries, moved agents, their service accounts, and pods and manifests
+    /// that have problems [default: 127.0.0.1:9477; off if --socket is not the default]
     #[arg(long, env = "PODS_API_ADMIN", value_name = "ADDRESS", help_heading = OPERATION)]
     pub(super) admin: Option<String>,
     /// Messages to log, e.g. `info` or `warn,pods_api::source=debug`
@@ -212,7 +218,7 @@ pub struct ServeArgs {
     /// Threads for client connections [default: 2, or 1 on a single core]
     #[arg(long, env = "PODS_API_WORKERS", value_name = "N", help_heading = OPERATION)]
     pub(super) workers: Option<NonZeroUsize>,
-    /// Only check the flags and variables, and exit
+    /// Only check the flags, variables and entries, and exit
     #[arg(long, help_heading = OPERATION)]
     pub(crate) check: bool,
 }

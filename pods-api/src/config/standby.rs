@@ -13,7 +13,8 @@ use super::{Config, ConfigError, ServeArgs, with_family_of_node};
 /// The default address of the standby's admin listener.
 pub(crate) const DEFAULT_STANDBY_ADMIN: &str = "127.0.0.1:9478";
 
-const USED: [&str; 17] = [
+const USED: [&str; 18] = [
+    "accounts_dir",
     "allow",
     "caller_share",
     "impersonate_node",

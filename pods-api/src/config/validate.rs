@@ -108,6 +108,7 @@ impl ServeArgs {
                 rules if rules.is_empty() => Policy::for_root_and(rustix::process::geteuid().as_raw()),
                 rules => Policy::new(rules),
             }
+            .with_entry_directory(self.accounts_dir.map(absolute))
             .set_by_chart(self.chart_accounts),
             watch_buffer: self.watch_buffer as usize,
             limits: ResourceLimits {

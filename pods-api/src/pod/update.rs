@@ -135,4 +135,7 @@ pub enum Update {
     },
     /// The node's own addresses, in the order of its Node object.
     NodeAddresses(Vec<IpAddr>),
+    /// Advances the revision without a change. A client's revision then shows whether it has read the pods
+    /// before or after this moment.
+    SkipRevision,
 }

@@ -176,7 +176,8 @@ impl<S: EventSink> StoreWriter<S> {
 
         // Publish only if the snapshot differs. `reindexed` has the pods that got a new container or sandbox
         // without a change of their status.
-        if !self.forgotten.is_empty() || !self.reindexed.is_empty() || !self.changes.is_empty() {
+        let has_news = !self.forgotten.is_empty() || !self.reindexed.is_empty() || !self.changes.is_empty();
+        if has_news || self.revision != self.published.load().revision() {
             self.publish(start);
         }
         self.live.outage.publish();

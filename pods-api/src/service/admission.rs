@@ -12,7 +12,9 @@ use super::reader::PodReader;
 use super::refusal::Refusal;
 use super::refusal_log::{RefusalLog, RefusalReason};
 use super::status::ReportStatus;
-use crate::access::{Grant, Identify, Operation, Peer, Policy, RateClass, Resource, Shares};
+use crate::access::{
+    Grant, Identify, MeteredConnection, Operation, Peer, Policy, RateClass, Resource, Shares, UsageMeter,
+};
 use crate::pod::{Locate, PodStore};
 use crate::watch::{Hub, WatcherInfo};
 
@@ -118,6 +120,18 @@ impl Service {
         caller.grant(&self.policy, &self.store).is_ok()
     }
 
+    /// Counts a connection for the caller's rule or entry.
+    pub(crate) fn meter_connection(&self, caller: &Caller) -> MeteredConnection {
+        self.meter(caller).open_connection()
+    }
+
+    fn meter<'a>(&'a self, caller: &'a Caller) -> &'a UsageMeter {
+        match caller.decide(&self.policy, &self.store) {
+            Ok(decision) => &decision.meter,
+            Err(_) => self.policy.meter_of_undecided(),
+        }
+    }
+
     /// Counts a new connection. One of a caller that no rule admits takes nothing that admitted callers can
     /// use.
     #[must_use]
@@ -209,6 +223,7 @@ impl Service {
     /// counts against a limit of its own if no rule admits the caller.
     #[inline]
     fn admit_as(&self, caller: &Caller, kind: CallKind, mut class: RateClass) -> Result<(), Refusal> {
+        self.meter(caller).count_call();
         if kind != CallKind::Other {
             let grant = self.grant(caller)?;
             if let Some(operation) = kind.operation()
@@ -269,12 +284,17 @@ impl Service {
         {
             return not_ready;
         }
-        self.refuse(caller, denial.refusal(&self.policy, &caller.peer, &self.store.load()))
+        self.refuse(caller, denial.refusal(&self.policy, caller, &self.store.load()))
     }
 
     /// Counts and logs a call that the policy refuses.
     pub(super) fn refuse(&self, caller: &Caller, refusal: Refusal) -> Refusal {
         self.refusals.count(RefusalReason::Policy);
+        // A caller that is asked to retry is not denied.
+        if matches!(refusal, Refusal::Forbidden(_)) {
+            self.meter(caller).count_denial();
+            self.refusals.record_denial(&caller.peer, &self.store);
+        }
         self.refusals.log(&caller.peer, &self.store, "call refused by the access policy", &refusal);
         refusal
     }

@@ -3,32 +3,34 @@
 use std::sync::{Arc, OnceLock};
 
 use super::denial::Denial;
-use crate::access::{Decision, Grant, Peer, PeerKey, Policy, Share};
+use crate::access::{Decision, Grant, Peer, PeerKey, Policy, Share, Undecided};
 use crate::pod::PodStore;
 
-/// The caller of a connection. It stores the policy's decision as soon as this is final, which for most
-/// callers is at the first call. Later calls only read it.
+/// The caller of a connection. It stores the policy's decision as soon as there is one, which for most
+/// callers is at once. Later calls only read it. If a change of the entries outdates it, the connection ends.
 #[derive(Debug)]
 pub struct Caller {
     /// Who connected.
     pub peer: Peer,
     /// The caller's share of the server's resources.
     pub share: Arc<Share>,
-    /// What the policy grants. `None` if it refuses the caller. The connection's worker or the control thread
-    /// sets it, whichever decides first. Both would come to the same decision.
-    grant: OnceLock<Option<Arc<Grant>>>,
+    /// The connection's thread or the control thread sets it, whichever decides first. The entries change on
+    /// the control thread, so neither stores an outdated decision after the connection has checked it.
+    decision: OnceLock<Decision>,
     is_admitted_by_label: bool,
 }
 
 impl Caller {
     pub(super) fn new(peer: Peer, share: Arc<Share>) -> Self {
-        Self { peer, share, grant: OnceLock::new(), is_admitted_by_label: false }
+        Self { peer, share, decision: OnceLock::new(), is_admitted_by_label: false }
     }
 
     /// Grants everything, without an access rule.
-    pub(super) fn admitted_by_label(self) -> Self {
-        let grant = Arc::new(Grant::of_everything("the label pods-api/view"));
-        Self { grant: OnceLock::from(Some(grant)), is_admitted_by_label: true, ..self }
+    pub(super) fn admitted_by_label(mut self) -> Self {
+        if let Some(decision) = self.decision.get_mut() {
+            decision.grant = Some(Arc::new(Grant::of_everything("the label pods-api/view")));
+        }
+        Self { is_admitted_by_label: true, ..self }
     }
 
     /// Whether no access rule restricts the caller, so that the cluster must allow each of its requests.
@@ -38,15 +40,22 @@ impl Caller {
 
     /// Returns what the policy grants the caller.
     pub(super) fn grant(&self, policy: &Policy, store: &PodStore) -> Result<&Arc<Grant>, Denial> {
-        let decided = match self.grant.get() {
-            Some(decided) => decided,
-            None => match policy.decide(&self.peer, &store.load()) {
-                Decision::Granted(grant) => self.grant.get_or_init(|| Some(grant)),
-                Decision::Refused => self.grant.get_or_init(|| None),
-                Decision::Undecided(grant) => return Err(Denial::Undecided(grant)),
-            },
-        };
-        decided.as_ref().ok_or(Denial::NoRule)
+        let decision = self.decide(policy, store).map_err(Denial::Undecided)?;
+        decision.grant.as_ref().ok_or_else(|| decision.entry().cloned().map_or(Denial::NoRule, Denial::Entry))
+    }
+
+    /// Returns the stored decision, or else asks the policy.
+    pub(super) fn decide(&self, policy: &Policy, store: &PodStore) -> Result<&Decision, Undecided> {
+        if let Some(decision) = self.decision.get() {
+            return Ok(decision);
+        }
+        let decision = policy.decide(&self.peer, &store.load())?;
+        Ok(self.decision.get_or_init(|| decision))
+    }
+
+    /// The stored decision.
+    pub(super) fn decision(&self) -> Option<&Decision> {
+        self.decision.get()
     }
 }
 

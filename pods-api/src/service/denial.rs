@@ -1,100 +1,150 @@
 //! Why the access policy refuses a call, and how that is explained to the caller.
+//!
+//! Operators follow the advice as it is printed. So it names an entry where one can work, and otherwise a rule
+//! with a profile.
 
 use std::sync::Arc;
 
+use super::caller::Caller;
 use super::refusal::Refusal;
-use crate::access::{Grant, Operation, Peer, Policy, Subject};
+use crate::access::{DEFAULT_PROFILE, Entry, Grant, Operation, Peer, Policy, Subject, Undecided};
 use crate::pod::Snapshot;
 
 /// Why the policy refuses a call.
 #[derive(Debug)]
 pub(super) enum Denial {
-    /// No rule is about the caller.
+    /// No rule and no entry is about the caller.
     NoRule,
-    /// This rule may be about the caller, but the server does not know the caller's pod, or not whether it
-    /// runs in one.
-    Undecided(Arc<Grant>),
+    /// The entry of the caller's account is invalid or turned off.
+    Entry(Arc<Entry>),
+    /// The server does not know the caller's pod, or not whether it runs in one.
+    Undecided(Undecided),
     /// This rule is about the caller and does not allow the operation.
     Operation(Arc<Grant>, Operation),
 }
 
 impl Denial {
     /// Explains the denial. `pods` is the current snapshot.
-    pub(super) fn refusal(&self, policy: &Policy, peer: &Peer, pods: &Snapshot) -> Refusal {
+    pub(super) fn refusal(&self, policy: &Policy, caller: &Caller, pods: &Snapshot) -> Refusal {
+        let peer = &caller.peer;
         let reason = match self {
             Self::NoRule => {
-                let subject = Policy::narrowest_subject(peer, pods);
-                let advice = how_to_admit(policy, &subject);
-                format!("no --allow rule matches this caller; add the rule {subject} to allow it{advice}")
+                let advice = how_to_admit(policy, &Policy::narrowest_subject(peer, pods));
+                format!("no --allow rule matches this caller{advice}")
             }
-            // A TCP connection without a token.
-            Self::Undecided(grant) if !peer.is_known() && peer.user().is_none() => format!(
-                "the server cannot know who calls, and --allow {:?} depends on it; put --allow unknown before that rule",
-                grant.rule
-            ),
-            Self::Undecided(grant) if peer.needs_newer_kernel() => format!(
-                "before Linux 6.5, the server can identify a caller that has started after it only with eBPF and while the \
-                 process that connected runs, and --allow {:?} depends on the caller's pod; check the line ebpf of \
-                 pods-api doctor, or put a rule for its user or group before that rule",
-                grant.rule
-            ),
-            Self::Undecided(grant) if !peer.is_known() => format!(
-                "the server cannot find out whether this caller runs in a pod, and --allow {:?} depends on it; check \
-                 the server with pods-api doctor, and keep the process running that opens the connection, or put \
-                 --allow unknown or a rule for its user before that rule",
-                grant.rule
-            ),
+            Self::Entry(entry) => entry.to_string(),
+            Self::Undecided(undecided) if !peer.is_known() => explain_unknown(undecided, peer),
             // The API server can report a pod after its container has called, for example when this server
             // reconnects later than the kubelet.
-            Self::Undecided(grant) => {
+            Self::Undecided(undecided) => {
                 return Refusal::UnknownPod(format!(
-                    "the caller's pod is not known to this server yet, and --allow {:?} depends on it; retry the call \
-                     (seen as: {peer})",
-                    grant.rule
+                    "the caller's pod is not known to this server yet, and {} on it; retry the call (seen as: {peer})",
+                    what_depends(undecided)
                 ));
             }
-            Self::Operation(grant, operation) => format!(
-                "the rule for this caller, --allow {:?}, leaves {} out of its methods; change it to {} to allow the \
-                 call",
-                grant.rule,
-                operation.as_str(),
-                grant.rule_with(*operation)
-            ),
+            Self::Operation(grant, operation) => {
+                let method = operation.as_str();
+                match caller.decision().and_then(|decision| decision.entry()) {
+                    Some(entry) => format!(
+                        "the entry {:?} leaves {method} out of its methods; add it there to allow the call",
+                        entry.name
+                    ),
+                    None => format!(
+                        "the rule for this caller, --allow {:?}, leaves {method} out of its methods; change it to {} \
+                         to allow the call",
+                        grant.rule,
+                        grant.rule_with(*operation)
+                    ),
+                }
+            }
         };
         Refusal::Forbidden(format!("{reason} (seen as: {peer})"))
     }
 }
 
-/// Returns the end of the sentence that names the rule for a subject.
-fn how_to_admit(policy: &Policy, subject: &Subject) -> String {
-    let advice = match policy.chart_value_for(subject) {
-        Some(value) => format!(", with helm upgrade --reset-then-reuse-values --set {value}"),
-        None if *subject == Subject::Uid(0) => String::new(),
-        // The first --allow replaces the default rules.
-        None => ", and keep uid=0 for root".to_owned(),
-    };
-    match subject {
-        Subject::ServiceAccount { name, .. } if &**name == "default" => {
-            format!("{advice}; other pods share that service account, so better give this one its own")
-        }
-        _ => advice,
+fn what_depends(undecided: &Undecided) -> String {
+    match undecided {
+        Undecided::Rule(grant) => format!("--allow {:?} depends", grant.rule),
+        Undecided::Entries => "the entries depend".to_owned(),
     }
+}
+
+/// Explains the denial of a caller of which the server does not know whether it runs in a pod.
+fn explain_unknown(undecided: &Undecided, peer: &Peer) -> String {
+    let depends = what_depends(undecided);
+    let Some(uid) = peer.user() else {
+        // A TCP connection without a token.
+        return format!(
+            "the server cannot know who calls, and {depends} on it; put --allow unknown,profile={DEFAULT_PROFILE} \
+             before that rule"
+        );
+    };
+
+    let rule = format!("make uid={uid},profile={DEFAULT_PROFILE} the first --allow rule");
+    if peer.needs_newer_kernel() {
+        return format!(
+            "before Linux 6.5, the server can identify a caller that has started after it only with eBPF and while the \
+             process that connected runs, and {depends} on the caller's pod; check the line ebpf of pods-api doctor, or \
+             {rule}"
+        );
+    }
+    format!(
+        "the server cannot find out whether this caller runs in a pod, and {depends} on it; check the server with \
+         pods-api doctor, and keep the process running that opens the connection, or {rule}"
+    )
+}
+
+/// Returns the end of the sentence which says that no rule matches a subject.
+fn how_to_admit(policy: &Policy, subject: &Subject) -> String {
+    let Subject::ServiceAccount { namespace, name } = subject else {
+        // The first --allow replaces the default rules.
+        let admits_root = policy.rules().iter().any(|rule| rule.subject == Subject::Uid(0));
+        let order = if admits_root { ", before the rule for root" } else { "" };
+        return format!("; add the rule {subject},profile={DEFAULT_PROFILE} to allow it{order}");
+    };
+
+    let entry = format!("a file with the line \"serviceAccount: {namespace}/{name}\"");
+    let step = match (policy.chart_value_for(subject), policy.entry_directory()) {
+        (Some(value), _) => format!("add one with helm upgrade --reset-then-reuse-values --set {value}"),
+        (None, Some(directory)) => format!("add {entry} to {}", directory.display()),
+        (None, None) => format!("start the server with --accounts-dir, and add {entry} to that directory"),
+    };
+    let warning = match &**name {
+        "default" => "; other pods share that service account, so better give this one its own",
+        _ => "",
+    };
+    format!(", and the service account {namespace}/{name} has no entry; {step}{warning}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn advice(policy: &Policy, subject: &str) -> String {
+        how_to_admit(policy, &subject.parse::<crate::access::Rule>().unwrap().subject)
+    }
+
     #[test]
     fn advice_keeps_the_other_values_and_warns_of_the_default_account() {
         let policy = Policy::new(Vec::new()).set_by_chart(Some("access.accounts".to_owned()));
-        let advice = |name: &str| {
-            how_to_admit(&policy, &Subject::ServiceAccount { namespace: "shop".into(), name: name.into() })
-        };
         assert_eq!(
-            advice("agent"),
-            ", with helm upgrade --reset-then-reuse-values --set access.accounts.shop_agent.serviceAccount=shop/agent"
+            advice(&policy, "serviceaccount=shop/agent"),
+            ", and the service account shop/agent has no entry; add one with helm upgrade --reset-then-reuse-values \
+             --set access.accounts.shop_agent.serviceAccount=shop/agent"
         );
-        assert!(advice("default").ends_with("give this one its own"));
+        assert!(advice(&policy, "serviceaccount=shop/default").ends_with("give this one its own"));
+    }
+
+    #[test]
+    fn advice_without_the_chart_is_an_entry_or_a_rule_with_a_profile() {
+        let policy = Policy::for_root_and(0);
+        assert!(
+            advice(&policy, "serviceaccount=shop/agent").contains("start the server with --accounts-dir")
+        );
+        let policy = policy.with_entry_directory(Some("/accounts".into()));
+        assert!(advice(&policy, "serviceaccount=shop/agent").ends_with("shop/agent\" to /accounts"));
+        for subject in ["uid=7", "uid=0", "namespace=shop", "pod-uid=u1", "unknown"] {
+            assert!(advice(&policy, subject).contains(&format!("the rule {subject},profile=redacted to")));
+        }
     }
 }

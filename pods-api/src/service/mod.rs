@@ -11,6 +11,7 @@ mod admission;
 mod caller;
 mod connection_share;
 mod denial;
+mod entry_changes;
 mod lookup;
 mod lookup_key;
 mod lookup_wait;

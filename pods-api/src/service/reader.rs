@@ -95,6 +95,11 @@ impl<'a> PodReader<'a> {
         let view = View::new(request.contract, &request.fields).restricted_to(&self.grant.visible_fields);
         let view = if request.resume.is_some() { view.with_revisions() } else { view };
         let after = request.resume.filter(|revision| *revision != Revision::default());
+        if let Some(revision) = after
+            && !self.service.can_resume(self.caller, revision)
+        {
+            return Err(Refusal::Expired(revision));
+        }
         let with_deleted = request.with_deleted;
         let options =
             WatchOptions { after, with_deleted, ..self.watch_options(request.selection, request.coalesce) };

@@ -3,7 +3,7 @@
 //! caller has chosen, such as the name of its program. So it is logged as a string, which the log quotes and
 //! escapes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::fmt::Display;
 use std::hash::Hash;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 
-use crate::access::{Peer, PeerKey};
+use crate::access::{AccountName, Peer, PeerKey};
 use crate::pod::{PodStore, PodUid};
 use crate::util::lock;
 
@@ -25,6 +25,18 @@ const MAX_LOGGED: usize = 64;
 
 /// How many characters of a reason are logged.
 const MAX_REASON_CHARS: usize = 1024;
+
+/// How many pods [`RefusalLog::denied_pods`] returns.
+const MAX_DENIED_PODS: usize = 5;
+
+/// A pod whose call the policy has denied.
+#[derive(Debug, Clone)]
+pub(crate) struct DeniedPod {
+    /// `NAMESPACE/NAME`.
+    pub(crate) name: String,
+    pub(crate) account: AccountName,
+    pub(crate) denied_at: Instant,
+}
 
 /// Why a call was refused before it counted as a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +80,8 @@ pub struct RefusalLog {
     evicted: LoggedCallers<IpAddr>,
     /// Pods in the host's network have the same address. The pod that a token names distinguishes them.
     tokens: LoggedCallers<(IpAddr, Option<PodUid>)>,
+    /// The newest is first. Locked for each denied call, and by the check `access`.
+    denied_pods: Mutex<VecDeque<(PodUid, DeniedPod)>>,
 }
 
 /// The callers that were logged within the last minute. Locked for one lookup per refused call.
@@ -90,6 +104,30 @@ impl RefusalLog {
 
     pub(super) fn count(&self, reason: RefusalReason) {
         self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records that the policy has denied a call, if the server has the caller's pod.
+    pub(super) fn record_denial(&self, peer: &Peer, pods: &PodStore) {
+        let Some(uid) = peer.pod() else { return };
+        let Some(pod) = pods.load().get_or_deleted(uid.as_str()).cloned() else { return };
+        let denied_at = Instant::now();
+
+        let mut denied = lock(&self.denied_pods);
+        let position = denied.iter().position(|(known, _)| known == uid);
+        let denied_pod = match position.and_then(|position| denied.remove(position)) {
+            Some((_, known)) => DeniedPod { denied_at, ..known },
+            None => {
+                let name = format!("{}/{}", pod.namespace(), pod.name());
+                DeniedPod { name, account: AccountName::of(&pod), denied_at }
+            }
+        };
+        denied.push_front((uid.clone(), denied_pod));
+        denied.truncate(MAX_DENIED_PODS);
+    }
+
+    /// Returns the pods that were denied last. The newest is first.
+    pub(crate) fn denied_pods(&self) -> Vec<DeniedPod> {
+        lock(&self.denied_pods).iter().map(|(_, pod)| pod.clone()).collect()
     }
 
     /// Logs what happened to a call, unless its caller was logged within the last minute.

@@ -40,6 +40,7 @@ impl StoredPods {
             Update::NodeAddresses(addresses) => self.addresses.push(addresses),
             other @ (Update::Shown(_)
             | Update::Terminating(_)
+            | Update::SkipRevision
             | Update::Live { .. }
             | Update::LiveSet { .. }) => {
                 panic!("unexpected: {other:?}")

@@ -53,6 +53,8 @@ pub(super) struct HistoryStart {
     reader: LogReader<Arc<PodChange>>,
     /// The history has all changes after this revision. `None` before the first change.
     after: Option<Revision>,
+    /// The revision of the last publication. It can be later than the last change, if the store has skipped one.
+    pub(super) published: Revision,
 }
 
 /// The part of the history that a watch has yet to send.
@@ -66,7 +68,7 @@ pub(super) struct MissedChanges {
 impl History {
     pub(super) fn new(limits: HistoryLimits) -> Self {
         let log = Log::new();
-        let start = HistoryStart { reader: log.reader(), after: None };
+        let start = HistoryStart { reader: log.reader(), after: None, published: Revision::default() };
         Self { log, start, changes: 0, bytes: 0, limits }
     }
 
@@ -99,7 +101,7 @@ impl HistoryStart {
     /// snapshot has had that revision. `current` is the revision of the current snapshot.
     pub(super) fn changes_after(&self, revision: Revision, current: Revision) -> Option<MissedChanges> {
         let oldest = self.after.unwrap_or(current);
-        let newest = self.newest_revision().unwrap_or(oldest);
+        let newest = self.newest_revision().unwrap_or(oldest).max(self.published);
         if !(oldest..=newest).contains(&revision) {
             return None;
         }

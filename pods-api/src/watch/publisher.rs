@@ -46,6 +46,7 @@ impl EventSink for Publisher {
     fn publish(&mut self, snapshot: &Snapshot, changes: &[Arc<PodChange>]) {
         // The order of these steps matters (see `hub`).
         self.history.record(changes);
+        self.history.start.published = snapshot.revision();
         let mut registry = self.state.registry();
         let logs = registry.log_list.clone();
         let old_start = mem::replace(&mut registry.history, self.history.start.clone());

@@ -9,7 +9,7 @@ use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
 use pods_api::access::testing::NoProcesses;
-use pods_api::access::{Policy, RateConfig, ResourceLimits, Shares};
+use pods_api::access::{Identify, Policy, RateConfig, ResourceLimits, Shares};
 use pods_api::api::grpc::{GrpcConnection, GrpcServer};
 use pods_api::net::http2::hpack::Encoder;
 use pods_api::net::transport::{Accept as _, Outgoing, Protocol as _, WorkBudget};
@@ -26,6 +26,8 @@ use crate::allocations::allocations_of;
 pub(crate) const PODS: usize = 100;
 /// The number of the pod that changes, and that `GetPod` returns.
 pub(crate) const CHANGING: usize = 7;
+/// The number of the pod that has the service account `team-1/agent`.
+pub(crate) const AGENT: usize = 1;
 pub(crate) const MASK: &str = "metadata.name,metadata.namespace,metadata.labels,status.phase,status.podIPs";
 
 const GET: &str = "/v1alpha1.Pods/GetPod";
@@ -44,6 +46,7 @@ pub(crate) enum Exchange {
 
 /// A server with pods, and one connection to it.
 pub(crate) struct Client {
+    server: Arc<GrpcServer>,
     connection: GrpcConnection,
     out: Outgoing,
     store: PodStore,
@@ -51,7 +54,7 @@ pub(crate) struct Client {
     next_stream: u32,
     version: usize,
     now: Instant,
-    _socket: UnixStream,
+    socket: UnixStream,
     _runtime: tokio::runtime::Runtime,
 }
 
@@ -67,6 +70,10 @@ impl Wake for Woken {
 
 impl Client {
     pub(crate) fn new() -> Self {
+        Self::with(Policy::for_root_and(rustix::process::geteuid().as_raw()), Arc::new(NoProcesses))
+    }
+
+    pub(crate) fn with(policy: Policy, identify: Arc<dyn Identify>) -> Self {
         // Build the tables of the schema now. This is done once per process, so it is no part of a call.
         let _ = pods_api::wire::Mask::identity();
         let (snapshots, meter) = (Arc::new(ArcCell::default()), ByteMeter::default());
@@ -83,8 +90,8 @@ impl Client {
             store: store.clone(),
             hub,
             lists,
-            policy: Policy::for_root_and(rustix::process::geteuid().as_raw()),
-            identify: Arc::new(NoProcesses),
+            policy,
+            identify,
             has_sandboxes: false,
             locate: Arc::new(NoProcesses),
             shares,
@@ -99,6 +106,7 @@ impl Client {
         let (now, woken) = (Instant::now(), Arc::<Woken>::default());
         let connection = server.accept(socket.as_fd(), &Waker::from(woken.clone()), now);
         let mut client = Self {
+            server,
             connection,
             out: Outgoing::default(),
             store,
@@ -106,7 +114,7 @@ impl Client {
             next_stream: 1,
             version: 0,
             now,
-            _socket: socket,
+            socket,
             _runtime: runtime,
         };
         client.publish();
@@ -125,6 +133,11 @@ impl Client {
         let list = client.request(LIST, &[], None);
         client.serve(&list);
         client
+    }
+
+    /// Opens and closes another connection of the same process.
+    pub(crate) fn connect(&self) {
+        drop(self.server.accept(self.socket.as_fd(), Waker::noop(), self.now));
     }
 
     /// Runs an operation. Returns the number of allocations of the worker.
@@ -218,7 +231,7 @@ macro_rules! counted {
 
 counted! { get_counted masked_get_counted list_counted masked_list_counted event_counted }
 
-fn uid(number: usize) -> String {
+pub(crate) fn uid(number: usize) -> String {
     format!("{number:08x}-0000-4000-8000-000000000000")
 }
 
@@ -245,7 +258,11 @@ pub(crate) fn pod(number: usize, version: usize) -> SourcePod {
             labels: labels.into(),
             ..Default::default()
         }),
-        spec: Some(PodSpec { containers: (0..3).map(container).collect(), ..Default::default() }),
+        spec: Some(PodSpec {
+            containers: (0..3).map(container).collect(),
+            service_account_name: (number == AGENT).then(|| "agent".to_owned()),
+            ..Default::default()
+        }),
         ..Default::default()
     };
     SourcePod {

@@ -9,6 +9,7 @@
 mod allocations;
 mod callgrind;
 mod client;
+mod entries;
 mod node;
 mod yaml;
 

@@ -54,6 +54,8 @@ const CHECKS: &[(&str, Effect, Cause)] = &[
     ("ebpf", Harm("the pinned map has the pods of another server"), Test("second_server_runs_without_pins")),
     ("ebpf", Harm("the pinned map lacks pods"), Test("full_maps_do_not_make_a_pod_pass_for_the_host")),
     ("listener", Harm("clients cannot connect"), Test("socket_of_another_server_is_reported")),
+    ("access", Harm("an agent is denied"), Test("invalid_entry_denies_only_its_account")),
+    ("access", Harm("no entry admits its agent"), Test("entries_that_can_apply_to_no_new_caller")),
     ("transport", Fallback("epoll serves the same answers"), Flags("--transport=epoll", "epoll")),
     ("speed", Fallback("it only reports durations"), Test("metrics_and_doctor_show_the_durations")),
     ("log", Fallback("no answer waits for the log"), Test("lines_are_dropped_and_counted")),

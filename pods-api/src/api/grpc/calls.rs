@@ -348,6 +348,15 @@ impl Calls {
         self.deadlines.clear();
     }
 
+    /// Ends all calls with an error.
+    pub(super) fn end_all(&mut self, http2: &mut Connection, status: &Status) {
+        let open: Vec<StreamId> = self.open.iter_mut().map(|(stream, _)| stream).collect();
+        for stream in open {
+            let has_head = self.remove(stream, status.code).is_some_and(|call| call.has_head());
+            send_end(http2, stream, status, has_head);
+        }
+    }
+
     /// Ends calls whose deadlines have passed, until the budget is spent.
     pub(super) fn expire(&mut self, http2: &mut Connection, budget: &mut WorkBudget, now: Instant) {
         while !budget.is_spent()

@@ -19,6 +19,7 @@ use super::limits::{
 use super::response;
 use super::server::GrpcServer;
 use super::status::Status;
+use crate::access::MeteredConnection;
 use crate::net::http2::frame::MIN_MAX_FRAME_SIZE;
 use crate::net::http2::{self, ConnectionEvent, ErrorCode, RequestHead, StreamId};
 use crate::net::transport::{CallerId, Outgoing, Protocol, WorkBudget};
@@ -35,12 +36,16 @@ pub struct GrpcConnection {
     caller: Arc<Caller>,
     /// What this connection uses of the caller's share.
     share: ConnectionShare,
+    /// Counts for the caller's rule or entry.
+    metered: MeteredConnection,
     /// The bytes that wait for the socket to send them.
     sending: usize,
     /// Whether the next turn begins with the messages of open calls, not with new requests.
     serves_calls_first: bool,
     /// Whether the client has sent something since the last frames were gathered, such as a WINDOW_UPDATE.
     has_received: bool,
+    /// Whether the caller's entry has changed. The connection then rejects all calls, and closes.
+    is_outdated: bool,
     calls: Calls,
     http2: http2::Connection,
 }
@@ -50,6 +55,7 @@ impl GrpcConnection {
     /// with the reason. If the caller also has too many rejected connections, this one closes at once.
     pub(super) fn new(server: Arc<GrpcServer>, caller: Caller, waker: Waker, now: Instant) -> Self {
         let share = server.service.open_connection(&caller);
+        let metered = server.service.meter_connection(&caller);
         let caller = Arc::new(caller);
         let config = if share.is_rejected() { &REJECTED_HTTP2_CONFIG } else { &HTTP2_CONFIG };
         let mut http2 = http2::Connection::server(Arc::clone(config), now);
@@ -61,9 +67,11 @@ impl GrpcConnection {
             server,
             caller,
             share,
+            metered,
             sending: 0,
             serves_calls_first: false,
             has_received: false,
+            is_outdated: false,
             calls,
             http2,
         }
@@ -110,8 +118,15 @@ impl GrpcConnection {
 
     /// Starts a call when its header section has arrived.
     fn start_call(&mut self, stream: StreamId, head: &RequestHead, budget: &mut WorkBudget, now: Instant) {
+        if self.is_outdated {
+            return self.reject(stream, &outdated(), budget);
+        }
         let was_rejected = self.share.is_rejected();
-        self.server.service.update_connection(&self.caller, &mut self.share);
+        if !self.share.is_admitted() {
+            // The policy may have decided since the last call.
+            self.server.service.update_connection(&self.caller, &mut self.share);
+            self.metered = self.server.service.meter_connection(&self.caller);
+        }
         // A connection beyond the caller's share closes after its first request, even if that is not a valid
         // call.
         if was_rejected || self.share.is_rejected() {
@@ -231,8 +246,12 @@ impl Protocol for GrpcConnection {
         self.serves_calls_first = !self.serves_calls_first && self.calls.are_ready();
 
         if let Some(out) = out {
+            let unsent = out.len();
             self.gather_frames(out, budget, now);
             self.sending = out.len();
+            if self.sending > unsent {
+                self.metered.count_sent(self.sending - unsent);
+            }
         }
         self.count_bytes();
     }
@@ -253,6 +272,16 @@ impl Protocol for GrpcConnection {
         self.calls.remove_all_stalled();
     }
 
+    fn recheck(&mut self, now: Instant) -> bool {
+        if self.is_outdated || !self.server.service.check_outdated(&self.caller) {
+            return false;
+        }
+        self.is_outdated = true;
+        self.calls.end_all(&mut self.http2, &outdated());
+        self.http2.shutdown(now);
+        true
+    }
+
     fn shutdown(&mut self, now: Instant) {
         self.http2.shutdown_after_first_request(now);
     }
@@ -260,4 +289,9 @@ impl Protocol for GrpcConnection {
     fn is_done(&self) -> bool {
         self.http2.is_done()
     }
+}
+
+/// The status of calls whose caller has another entry by now. Clients retry after it, as after a restart.
+fn outdated() -> Status {
+    Status::new(Code::Unavailable, "the entry of this caller's service account has changed; connect again")
 }

@@ -246,6 +246,14 @@ impl Client {
         self.connection.record_stall();
     }
 
+    /// Does what the worker does after a change of the entries.
+    #[cfg(test)]
+    pub(crate) fn recheck(&mut self) {
+        if self.connection.recheck(self.now) {
+            self.read();
+        }
+    }
+
     /// Whether the server still reads from the socket.
     pub(crate) fn accepts_bytes(&self) -> bool {
         self.connection.accepts_bytes()

@@ -19,7 +19,7 @@ use super::format::PodFormat;
 use super::list::PodList;
 use super::mirrors::Mirrors;
 use super::open_watch::{OpenWatch, WatchDescription};
-use super::options::{ListOptions, WatchParameters};
+use super::options::{ListOptions, StartAt, WatchParameters};
 use super::publications::WatchNotifier;
 use super::request::{ApiRequest, Document};
 use super::status::KubernetesStatus;
@@ -235,11 +235,13 @@ impl KubernetesApi {
         };
         let open = OpenWatch::new(&self.service.hub, self.requests.clone(), taken, description);
 
+        let is_expired = matches!(parameters.start, StartAt::After(revision) if !self.service.can_resume(caller, revision));
         let publications = self.notifier.subscribe();
         let (timeline, client) = (self.timeline.clone(), self.list_client(caller));
         let watch = PodWatch::new(timeline, publications, parameters, selection, format, open, client)
             .filtered_by(mirrors)
-            .ending_with(ends_with);
+            .ending_with(ends_with)
+            .expired_if(is_expired);
         let events = stream::unfold(watch, async |mut watch| {
             let event = watch.next().await?;
             Some((Ok::<_, Infallible>(event), watch))

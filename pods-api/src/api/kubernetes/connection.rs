@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_io_timeout::TimeoutStream;
 
 use super::answer::{KubernetesApi, error_response};
+use super::current_caller::CurrentCaller;
 use super::server::{Sockets, stopped};
 use super::status::KubernetesStatus;
 use super::upgrade::AfterUpgrade;
@@ -40,7 +41,7 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Serves a connection on which all requests have the same caller. If no rule admits the caller, or it has
-/// too many connections, answers only one request.
+/// too many connections, answers only one request. Closes the connection when the caller's entry changes.
 pub(super) async fn serve(
     api: Arc<KubernetesApi>,
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
@@ -52,12 +53,18 @@ pub(super) async fn serve(
         return;
     }
     let stays_open = share.is_admitted() && !share.is_rejected();
+    let current = CurrentCaller::default();
+    current.set(&api.service, caller.clone());
 
     // Nobody waits for the lock, because HTTP/1.1 has one request at a time.
     let share = Mutex::new(share);
     let answer = |request: Request<Incoming>| {
         let mut share = lock(&share);
-        api.service.update_connection(&caller, &mut share);
+        if !share.is_admitted() {
+            // The policy may have decided since the connection was opened.
+            api.service.update_connection(&caller, &mut share);
+            current.set(&api.service, caller.clone());
+        }
         let response = match api.service.check_share(&caller, &share) {
             Ok(()) if stays_open => api.answer(&caller, &request, Instant::now()),
             Ok(()) => closing(api.answer(&caller, &request, Instant::now())),
@@ -66,7 +73,11 @@ pub(super) async fn serve(
         std::future::ready(response)
     };
     let idle = if stays_open { IDLE_TIMEOUT } else { REJECTED_IDLE_TIMEOUT };
-    serve_requests(socket, idle, answer, sockets).await;
+    tokio::select! {
+        biased;
+        () = current.until_outdated(&api.service) => {}
+        () = serve_requests(current.metering(socket), idle, answer, sockets) => {}
+    }
 }
 
 /// Answers requests until the client closes the connection, the server stops, or a limit is reached. After a

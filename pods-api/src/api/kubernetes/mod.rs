@@ -11,6 +11,7 @@ pub(crate) mod agents;
 pub(crate) mod answer;
 pub(crate) mod connection;
 pub(crate) mod counters;
+mod current_caller;
 mod discovery;
 pub(crate) mod form;
 pub(crate) mod format;

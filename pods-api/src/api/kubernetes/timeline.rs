@@ -84,11 +84,15 @@ impl PodTimeline {
 }
 
 impl EventSink for Recorder {
-    fn publish(&mut self, _: &Snapshot, changes: &[Arc<PodChange>]) {
-        if changes.is_empty() {
+    fn publish(&mut self, snapshot: &Snapshot, changes: &[Arc<PodChange>]) {
+        let newest = self.timeline.newest.load_full();
+        if changes.is_empty() && snapshot.revision() <= newest.newest().revision {
             return;
         }
-        let mut steps = Steps::clone(&self.timeline.newest.load_full());
+        let mut steps = Steps::clone(&newest);
+        if changes.is_empty() {
+            steps.skip_to(snapshot.revision());
+        }
         let other_changes = steps.apply_additions(changes);
         for change in other_changes {
             steps.apply(change, &mut self.namesakes);

@@ -54,6 +54,8 @@ enum WatchProgress {
         marks_end: bool,
     },
     Live,
+    /// Has yet to send the error that `revision` has expired.
+    Expired,
     Ended,
 }
 
@@ -101,6 +103,11 @@ impl PodWatch {
         let is_resumed = matches!(self.progress, WatchProgress::Live);
         let filter = MirrorFilter::new(mirrors.clone(), &self.timeline.load(), self.revision, is_resumed);
         Self { filter: Some(filter), ..self }
+    }
+
+    /// With `is_expired`, the only event is the error that makes the client list again.
+    pub(super) fn expired_if(self, is_expired: bool) -> Self {
+        if is_expired { Self { progress: WatchProgress::Expired, ..self } } else { self }
     }
 
     pub(super) fn ending_with(self, ends_with: Option<PodKey>) -> Self {
@@ -158,8 +165,10 @@ impl PodWatch {
         if let Some(event) = self.take_initial_event()? {
             return Ok(Some(event));
         }
-        if !matches!(self.progress, WatchProgress::Live) {
-            return Ok(None);
+        match self.progress {
+            WatchProgress::Live => {}
+            WatchProgress::Expired => return Err(NotInHistory(self.revision)),
+            WatchProgress::InitialPods { .. } | WatchProgress::Ended => return Ok(None),
         }
         self.open.set_synced();
 

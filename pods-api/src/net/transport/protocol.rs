@@ -103,6 +103,12 @@ pub trait Protocol {
     /// Records that the worker closes the connection because the peer has stopped reading.
     fn record_stall(&mut self);
 
+    /// Checks whether the peer may keep the connection, when the owner of the reactor asks for it. Returns
+    /// whether [`Protocol::process`] has something to do as a result.
+    fn recheck(&mut self, _now: Instant) -> bool {
+        false
+    }
+
     /// Starts a graceful shutdown: rejects new work, and finishes or ends the rest. Then
     /// [`Protocol::is_done`] returns true.
     fn shutdown(&mut self, now: Instant);

@@ -188,6 +188,11 @@ impl Reactor {
         }
     }
 
+    /// Lets the workers call [`Protocol::recheck`](super::Protocol::recheck) of each connection soon.
+    pub(crate) fn recheck_connections(&self) {
+        self.state.request_recheck();
+    }
+
     /// Drops the listener, and asks every connection to finish. Returns when no worker accepts connections
     /// any more, or at `deadline`. Clients that wait at a socket stay there, for another process that has it.
     pub(crate) fn stop_accepting(&self, deadline: Instant) {

@@ -60,6 +60,8 @@ pub(super) struct WorkerState {
     /// decreases it.
     open: CachePadded<AtomicUsize>,
     pub(super) counters: SharedCounters,
+    /// Whether the worker must recheck its connections. The owner sets it, and the worker clears it.
+    must_recheck: AtomicBool,
     /// Cleared when the thread ends.
     is_running: AtomicBool,
     /// The driver, and why it is not io_uring. The worker writes it when it changes drivers.
@@ -74,6 +76,7 @@ impl ReactorState {
                 inbox: ArrayQueue::new(config.max_connections.max(1)),
                 open: CachePadded::default(),
                 counters: Arc::default(),
+                must_recheck: AtomicBool::new(false),
                 is_running: AtomicBool::new(true),
                 driver: Mutex::new((DriverKind::Epoll, None)),
             })
@@ -96,6 +99,21 @@ impl ReactorState {
         for worker in &self.workers {
             worker.notifier.notify();
         }
+    }
+
+    /// Asks every worker to recheck its connections.
+    pub(super) fn request_recheck(&self) {
+        for worker in &self.workers {
+            // Pairs with the swap in `take_recheck`, so that the worker sees what the owner has changed.
+            worker.must_recheck.store(true, Ordering::Release);
+            worker.notifier.notify();
+        }
+    }
+
+    pub(super) fn take_recheck(&self, worker: usize) -> bool {
+        let must_recheck = &self.workers[worker].must_recheck;
+        // Each event wakes the worker, so the usual case only reads.
+        must_recheck.load(Ordering::Relaxed) && must_recheck.swap(false, Ordering::Acquire)
     }
 
     /// Gives an accepted socket to another worker.

@@ -135,6 +135,9 @@ impl<A: Accept> Worker<A> {
         {
             acceptor.replace_sockets(sockets, driver);
         }
+        if self.state.take_recheck(self.index) {
+            self.recheck();
+        }
         match self.state.phase.load() {
             ReactorPhase::Running => {}
             ReactorPhase::NotAccepting => self.stop_accepting(driver),
@@ -144,6 +147,17 @@ impl<A: Accept> Worker<A> {
                 for slot in self.table.slots() {
                     self.close(slot, CloseReason::Cut, driver);
                 }
+            }
+        }
+    }
+
+    fn recheck(&mut self) {
+        let now = self.table.now;
+        for slot in self.table.slots() {
+            let has_work =
+                self.table.get_mut(slot).is_some_and(|connection| connection.protocol.recheck(now));
+            if has_work {
+                self.table.enqueue(slot);
             }
         }
     }

@@ -109,6 +109,10 @@ impl<S: EventSink> StoreWriter<S> {
                 self.live.replace(pods, absent);
                 self.all_pods()
             }
+            Update::SkipRevision => {
+                self.revision = self.next_revision(false);
+                AffectedPods::new()
+            }
             Update::NodeAddresses(addresses) => {
                 self.live.node_addresses = addresses.into();
                 self.sources.affected(self.sources.uids())

@@ -1,5 +1,6 @@
 //! Tests of the access policy, of the identification of callers, and of the capabilities of the server.
 
+mod entries;
 mod peers;
 mod pid_namespace;
 mod privileges;

@@ -63,7 +63,8 @@ fn other_user_needs_a_rule_for_its_user_or_group() {
     let message = stderr(&output);
     assert!(!output.status.success());
     assert!(
-        message.contains("add the rule uid=65534 to allow it") && message.contains("gid 65533"),
+        message.contains("add the rule uid=65534,profile=redacted to allow it")
+            && message.contains("gid 65533"),
         "{message}"
     );
     assert!(message.contains(", in no pod"), "{message}");
@@ -76,7 +77,7 @@ fn other_user_needs_a_rule_for_its_user_or_group() {
         assert!(succeed(&mut as_other_user(&server, &program, &["get", "pods", "-A"])).contains("web"));
         // The rule does not match root.
         let refused = server.client(&["get", "pods", "-A"]);
-        assert!(stderr(&refused).contains("add the rule uid=0 to allow it"));
+        assert!(stderr(&refused).contains("add the rule uid=0,profile=redacted to allow it"));
     }
 }
 

@@ -175,7 +175,7 @@ fn access_rules_apply_to_the_pod_of_a_token() {
         (tls.get(&other, "/api/v1/pods").code == 403).then_some(())
     });
     let message = tls.get(&other, "/api/v1/pods").json()["message"].to_string();
-    assert!(message.contains("add the rule namespace=shop to allow it"), "{message}");
+    assert!(message.contains("add the rule namespace=shop,profile=redacted to allow it"), "{message}");
 }
 
 #[test]
@@ -293,6 +293,6 @@ fn without_tls_callers_are_anonymous() {
     };
     assert_eq!(answer(&[]).code, 403, "no default rule admits them");
     let refusal = answer(&["--allow=serviceaccount=monitoring/agent"]).json()["message"].to_string();
-    assert!(refusal.contains("put --allow unknown before that rule"), "{refusal}");
+    assert!(refusal.contains("put --allow unknown,profile=redacted before that rule"), "{refusal}");
     assert_eq!(answer(&["--allow=unknown"]).code, 200);
 }

@@ -103,6 +103,7 @@ impl TlsSecurity {
             match self.acceptor.accept(socket).await {
                 Ok(socket) => {
                     let answer = |request: Request<Incoming>| session.answer(request.map(Body::new));
+                    let socket = session.current.metering(socket);
                     connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, sockets).await;
                 }
                 Err(error) if rejects_certificate(&error) => {
@@ -119,11 +120,12 @@ impl TlsSecurity {
             }
         };
 
-        // The connection closes as soon as one of the three completes.
+        // The connection closes as soon as one of these completes.
         tokio::select! {
             () = serve => {}
             () = not_identified => {}
             () = over_share => {}
+            () = session.current.until_outdated(&api.service) => {}
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents, nee
 use crate::api::kubernetes::answer::{KubernetesApi, error_response};
 use crate::api::kubernetes::connection::closing;
 use crate::api::kubernetes::counters::RequestKind;
+use crate::api::kubernetes::current_caller::CurrentCaller;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::{Authenticator, ServiceAccountToken, TokenError};
 use crate::apiserver::clock::cluster_time;
@@ -43,6 +44,7 @@ pub(super) struct TlsSession<'a> {
     address: SocketAddr,
     /// Whether the share of a caller counts the connection.
     identified: &'a Identified,
+    pub(super) current: CurrentCaller,
     /// The last admitted caller. Nobody waits for the lock, because HTTP/1.1 has one request at a time.
     caller: Mutex<Option<AdmittedCaller>>,
     /// The digest of the last verified token, and the time of that. Nobody waits for this lock either.
@@ -79,6 +81,7 @@ impl<'a> TlsSession<'a> {
             authenticator,
             address,
             identified,
+            current: CurrentCaller::default(),
             caller: Mutex::default(),
             verified: Mutex::default(),
             of_agent: agents.map(|agents| agents.clone().open(identified.clone())),
@@ -111,13 +114,14 @@ impl<'a> TlsSession<'a> {
             Err(failure) => return closing(self.answer_unidentified(&request, bearer.is_some(), &failure)),
         };
 
+        let caller = self.current.switch_to(&self.api.service, &peer);
         match self.agent(pod_token.as_ref(), &peer) {
             Ok(Some(answer_agent)) => {
                 self.has_served_agent.store(true, Ordering::Relaxed);
                 answer_agent(request.map(|()| body), received_at).await
             }
-            Ok(None) => self.answer_by_rules(peer, None, &request, received_at),
-            Err(wrong_label) => self.answer_by_rules(peer, Some(&wrong_label), &request, received_at),
+            Ok(None) => self.answer_by_rules(&caller, None, &request, received_at),
+            Err(wrong_label) => self.answer_by_rules(&caller, Some(&wrong_label), &request, received_at),
         }
     }
 
@@ -125,26 +129,25 @@ impl<'a> TlsSession<'a> {
     /// of its pod has an unknown value. The caller gets that error only if no rule admits it.
     fn answer_by_rules(
         &self,
-        peer: Peer,
+        caller: &Arc<Caller>,
         wrong_label: Option<&KubernetesStatus>,
         request: &Request<()>,
         received_at: Instant,
     ) -> Response<Body> {
-        let caller = match self.caller(peer) {
-            Ok(caller) => caller,
-            Err(refusal) => return closing(self.refuse(&refusal.into())),
-        };
-        if !self.api.service.is_admitted(&caller) {
+        if !self.api.service.is_admitted(caller) {
             let response = match wrong_label {
                 Some(status) => self.refuse(status),
-                None => self.api.answer(&caller, request, received_at),
+                None => self.api.answer(caller, request, received_at),
             };
             return closing(response);
+        }
+        if let Err(refusal) = self.count_in_share(caller) {
+            return closing(self.refuse(&refusal.into()));
         }
         if self.agents.is_some_and(|agents| agents.is_standby()) {
             return closing(self.refuse(&needs_server()));
         }
-        self.api.answer(&caller, request, received_at)
+        self.api.answer(caller, request, received_at)
     }
 
     /// Offers a verified token to the proxy. `None` if the caller is no agent. Fails if the label of its pod
@@ -191,28 +194,23 @@ impl<'a> TlsSession<'a> {
         response
     }
 
-    /// Returns the caller of a request. If a rule admits it, its share counts the connection from now on.
-    /// Otherwise the connection remains a new one, which the server closes when it needs room.
-    fn caller(&self, peer: Peer) -> Result<Arc<Caller>, Refusal> {
-        let service = &self.api.service;
+    /// Counts the connection in the share of an admitted caller from now on. Until then, the connection is a
+    /// new one, which the server closes when it needs room.
+    fn count_in_share(&self, caller: &Arc<Caller>) -> Result<(), Refusal> {
         let mut current = lock(&self.caller);
-        let AdmittedCaller { caller, share } = match &mut *current {
-            Some(known) if known.caller.peer == peer => known,
+        let AdmittedCaller { share, .. } = match &mut *current {
+            Some(known) if known.caller.peer == caller.peer => known,
             // The connection has had no admitted caller yet, or another one.
             current => {
-                let caller = Arc::new(service.caller(peer));
-                if !service.is_admitted(&caller) {
-                    return Ok(caller);
-                }
                 // Return the connection before it is taken again: both callers can have the same share.
                 *current = None;
                 let share = ConnectionShare::new(&caller.share);
-                current.insert(AdmittedCaller { caller, share })
+                current.insert(AdmittedCaller { caller: caller.clone(), share })
             }
         };
-        service.check_share(caller, share)?;
+        self.api.service.check_share(caller, share)?;
         self.identified.set();
-        Ok(caller.clone())
+        Ok(())
     }
 
     /// Returns the peer to which the token of a request belongs, and the verified token if it is that of a

@@ -118,6 +118,11 @@ impl Steps {
         self.push(change.revision(), key, next);
     }
 
+    /// Appends a step without an event.
+    pub(super) fn skip_to(&mut self, revision: Revision) {
+        self.append(Step { revision, old: None, new: None, pods: self.newest().pods.clone() });
+    }
+
     /// Appends a step in which the pod `key` changes to `new`.
     fn push(&mut self, revision: Revision, key: PodKey, new: Option<Arc<Record>>) {
         let mut pods = self.newest().pods.clone();

@@ -2,6 +2,7 @@
 //! real agents and the real one.
 
 mod consistency;
+mod entries;
 mod forwarding;
 mod impersonation;
 mod outages;

@@ -1,0 +1,93 @@
+//! The check `access`: what each rule and entry does, and which pods were denied last.
+
+use std::time::Instant;
+
+use super::status_view::{check, with_problems};
+use crate::access::{UsageSource, UsageTotals, lacks_peer_pidfd};
+use crate::service::{CheckState, ReadinessCheck, Service};
+use crate::source::kernel::KernelView;
+use crate::util::durations::format_age;
+
+/// Returns the check. It is degraded if an entry is invalid, or if no entry can apply to a new caller.
+pub(super) fn access(service: &Service, kernel: &KernelView, now: Instant) -> ReadinessCheck {
+    let policy = &service.policy;
+    let entries = policy.entries().load();
+    let mut lines = vec![match policy.entry_directory() {
+        Some(directory) => {
+            format!(
+                "rules: {}, entries: {}, in {}",
+                policy.rules().len(),
+                entries.iter().count(),
+                directory.display()
+            )
+        }
+        None => format!("rules: {}", policy.rules().len()),
+    }];
+
+    for report in policy.usage() {
+        let counts = describe(report.totals);
+        lines.push(match &report.source {
+            UsageSource::Rule(rule) => format!("the rule {} ({counts})", rule.grant.rule),
+            UsageSource::Entry(account, entry) => match policy.rule_before(account) {
+                Some(rule) => {
+                    format!("{entry} (no effect, because the rule {} comes first)", rule.grant.rule)
+                }
+                None => format!("{entry} ({counts})"),
+            },
+            UsageSource::Others => format!("callers without a rule ({counts})"),
+        });
+    }
+    for entry in entries.iter().filter(|entry| entry.account.is_none()) {
+        lines.push(entry.to_string());
+    }
+    for pod in service.refusals.denied_pods() {
+        let age = format_age(pod.denied_at, now);
+        lines
+            .push(format!("denied {age} ago: the pod {} with the service account {}", pod.name, pod.account));
+    }
+    if let Some(failure) = &**policy.entries().read_failure.load() {
+        lines.push(failure.clone());
+    }
+
+    let has_invalid_entry = entries.iter().any(|entry| entry.is_invalid());
+    let state = if has_invalid_entry { CheckState::Degraded } else { CheckState::Ok };
+    let check = check("access", state, lines.join("\n    "));
+    if entries.is_empty() {
+        return check;
+    }
+    let lacks_proof = kernel.processes.is_none() && lacks_peer_pidfd();
+    with_problems(check, identification_problem(lacks_proof, kernel.report().lacks_processes))
+}
+
+fn describe(UsageTotals { calls, sent_bytes, connections, denials }: UsageTotals) -> String {
+    format!(
+        "calls: {calls}, sent: {} kB, connections: {connections}, denials: {denials}",
+        sent_bytes.div_ceil(1000)
+    )
+}
+
+/// Says why the server can identify no new caller on a UNIX socket. `None` if it can.
+fn identification_problem(lacks_proof: bool, lacks_processes: bool) -> Option<String> {
+    let cause = if lacks_processes {
+        "the server does not see the processes of pods; see the check kernel"
+    } else if lacks_proof {
+        "before Linux 6.5, that needs eBPF; see the check ebpf"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "no new caller can be identified, so the entries admit nobody and do not restrict root: {cause}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_that_can_apply_to_no_new_caller_are_a_problem() {
+        assert_eq!(identification_problem(false, false), None);
+        assert!(identification_problem(true, false).unwrap().ends_with("see the check ebpf"));
+        assert!(identification_problem(false, true).unwrap().ends_with("see the check kernel"));
+    }
+}

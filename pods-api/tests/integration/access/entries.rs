@@ -1,0 +1,366 @@
+//! Tests of `--accounts-dir` on the UNIX sockets. The callers are root, in cgroups that are named like those of
+//! pods. `kubernetes::agents::entries` has the callers with a token, and the standby.
+
+use std::collections::HashMap;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use pods_api::wire::{encode_pod, parse_json};
+use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
+use serde_json::json;
+use tempfile::TempDir;
+use tonic::Code;
+
+use super::manifest;
+use super::peers::CONTAINER;
+use crate::cgroups::{CgroupDriver, Cgroups, within};
+use crate::harness::{
+    ChildGuard, Need, Server, Setup, TIMEOUT, binary, can_run, eventually, stderr, succeed,
+};
+use crate::raw::RawClient;
+use crate::support::access::{connect_if_asked, connected_by};
+
+const FIRST: &str = "7c0f6a52-0000-4000-8000-000000000001";
+const SECOND: &str = "7c0f6a52-0000-4000-8000-000000000002";
+const THIRD: &str = "7c0f6a52-0000-4000-8000-000000000003";
+const SECRET: &str = "s3cr3t";
+
+/// The surroundings of a server: an API server, the cgroups of pods, and the directory of entries.
+struct Node {
+    api_server: FakeApiServer,
+    _listener: TlsListener,
+    cgroups: Cgroups,
+    files: TempDir,
+}
+
+impl Node {
+    /// Has the pods `first` and `second`. Each has a namespace and a service account of its name.
+    fn new() -> Self {
+        let api_server = FakeApiServer::new(|pod| {
+            encode_pod(&parse_json(pod.to_string().as_bytes()).unwrap()).unwrap().to_vec()
+        });
+        let listener = api_server.listen();
+        let files = tempfile::tempdir().unwrap();
+        let kubeconfig = json!({
+            "clusters": [{"name": "c", "cluster": {"server": listener.url, "insecure-skip-tls-verify": true}}],
+            "users": [{"name": "u", "user": {"token": "own"}}],
+            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+            "current-context": "x",
+        });
+        fs::write(files.path().join("kubeconfig"), kubeconfig.to_string()).unwrap();
+        let node = Self { api_server, _listener: listener, cgroups: Cgroups::new(), files };
+        fs::create_dir(node.accounts()).unwrap();
+        node.add_pod(FIRST, "first");
+        node.add_pod(SECOND, "second");
+        node
+    }
+
+    fn add_pod(&self, uid: &str, name: &str) {
+        let container =
+            json!({"name": "c", "image": "i", "env": [{"name": "A", "value": SECRET}], "args": [SECRET]});
+        let spec = json!({"nodeName": "node-1", "serviceAccountName": name, "containers": [container]});
+        let pod = json!({"metadata": {"namespace": name, "name": name, "uid": uid}, "spec": spec});
+        self.api_server.cluster().put("pods", pod);
+    }
+
+    fn accounts(&self) -> PathBuf {
+        self.files.path().join("accounts")
+    }
+
+    /// Replaces the file of an entry at once.
+    fn write(&self, name: &str, text: &str) {
+        let hidden = self.accounts().join(".new");
+        fs::write(&hidden, text).unwrap();
+        fs::rename(hidden, self.accounts().join(format!("{name}.yaml"))).unwrap();
+    }
+
+    /// Writes the entry for the account of a pod.
+    fn admit(&self, name: &str, options: &str) {
+        self.write(name, &format!("serviceAccount: {name}/{name}\n{options}"));
+    }
+
+    fn setup(&self) -> Setup {
+        let flag = |name: &str, file: &str| format!("--{name}={}", self.files.path().join(file).display());
+        Setup::new()
+            .kubernetes()
+            .without_rate_limit()
+            .arguments(&["--sources=apiserver,manifest", &flag("kubeconfig", "kubeconfig")])
+            .arguments(&[&flag("accounts-dir", "accounts"), &flag("state-dir", "state")])
+    }
+
+    fn start(&self) -> Server {
+        self.setup().argument(&self.cgroups.argument()).start()
+    }
+
+    fn cgroup(&self, pod: &str) -> PathBuf {
+        self.cgroups.container(CgroupDriver::Cgroupfs, pod, CONTAINER)
+    }
+
+    /// Runs a client command in a pod. Returns its output or its error.
+    fn run(&self, server: &Server, pod: &str, arguments: &[&str]) -> Result<String, String> {
+        let output = within(&self.cgroup(pod), &server.client_command(arguments)).output().unwrap();
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout).unwrap())
+        } else {
+            Err(stderr(&output))
+        }
+    }
+
+    fn list(&self, server: &Server, pod: &str) -> Result<String, String> {
+        self.run(server, pod, &["get", "pods", "-A", "-o", "json"])
+    }
+}
+
+fn has_cgroups() -> bool {
+    can_run(&[Need::Cgroups, Need::OtherUsers])
+}
+
+fn metric(server: &Server, name: &str, account: &str) -> f64 {
+    let labels = format!(r#"rule="serviceaccount={account}/{account}",entry="{account}""#);
+    server.metric(&format!("pods_api_access_{name}{{{labels}}}")).unwrap()
+}
+
+#[test]
+fn entry_binds_root_in_its_pods_and_nowhere_else() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "namespaces: [first]");
+    let server = node.start();
+
+    let seen = node.list(&server, FIRST).unwrap();
+    assert!(seen.contains(FIRST) && !seen.contains(SECOND) && !seen.contains(SECRET), "{seen}");
+    let rule =
+        "serviceaccount=first/first,methods=list+get+watch+lookup+metadata,namespaces=first,profile=redacted";
+    assert!(node.run(&server, FIRST, &["whoami"]).unwrap().contains(rule));
+    assert!(node.list(&server, SECOND).unwrap().contains(SECRET));
+    assert!(succeed(&mut server.client_command(&["get", "pods", "-A", "-o", "json"])).contains(SECRET));
+    assert!(!server.log().contains("does not restrict"), "{}", server.log());
+
+    // A new pod may have an entry, too.
+    let early = node.list(&server, THIRD).unwrap_err();
+    assert!(early.contains("not known to this server yet, and the entries depend on it"), "{early}");
+    node.add_pod(THIRD, "third");
+    eventually("root in the new pod to be served", TIMEOUT, || node.list(&server, THIRD).ok());
+
+    node.api_server.cluster().delete("pods", FIRST);
+    eventually("the deletion", TIMEOUT, || {
+        (!node.list(&server, SECOND).unwrap().contains(FIRST)).then_some(())
+    });
+    assert!(node.run(&server, FIRST, &["whoami"]).unwrap().contains(rule), "a deleted pod counts");
+}
+
+#[test]
+fn change_ends_only_the_connections_of_its_account() {
+    if connect_if_asked() || !has_cgroups() || !can_run(&[Need::Program("curl")]) {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "");
+    node.admit("second", "");
+    let server = node.start();
+    let connect = |pod: &str| {
+        let test = "access::entries::change_ends_only_the_connections_of_its_account";
+        let (socket, child) = connected_by(test, &server, &node.cgroup(pod), true);
+        (RawClient::over(socket, &[]), child)
+    };
+    let watch_http = |pod: &str| {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--no-buffer", "--max-time", "120", "--unix-socket"]);
+        curl.arg(server.kubernetes_socket()).arg("http://node/api/v1/pods?watch=1");
+        let mut curl = ChildGuard(within(&node.cgroup(pod), &curl).stdout(Stdio::piped()).spawn().unwrap());
+        let mut events = BufReader::new(curl.0.stdout.take().unwrap()).lines();
+        assert_eq!(events.by_ref().take(2).count(), 2);
+        (events, curl)
+    };
+    let [mut changed, mut other] = [FIRST, SECOND].map(|pod| {
+        let (mut client, child) = connect(pod);
+        let stream = client.call("/v1alpha1.Pods/WatchPods", &[], &[]);
+        client.read_until(&[stream], 3, &mut HashMap::new());
+        (client, stream, child)
+    });
+    let [mut changed_http, mut other_http] = [FIRST, SECOND].map(watch_http);
+    let _idle = connect(FIRST);
+    eventually("all connections", TIMEOUT, || (metric(&server, "connections", "first") == 3.0).then_some(()));
+    assert_eq!(metric(&server, "calls_total", "first"), 2.0);
+    assert!(metric(&server, "sent_bytes_total", "first") > 500.0);
+
+    node.admit("first", "namespaces: [first]");
+    node.admit("third", "");
+    let mut answers = HashMap::new();
+    // The GOAWAY comes first.
+    while let Some(frame) = changed.0.read()
+        && (frame.stream == 0 || changed.0.take(&frame, &mut answers).is_none())
+    {}
+    let end = &answers[&changed.1];
+    assert_eq!(end.status().0, Code::Unavailable, "{:?}", end.status());
+    assert!(changed_http.0.next().is_none());
+    eventually("no connection", TIMEOUT, || (metric(&server, "connections", "first") == 0.0).then_some(()));
+    assert_eq!(metric(&server, "calls_total", "first"), 2.0, "the counters outlast a change");
+
+    node.add_pod(THIRD, "third");
+    other.0.read_until(&[other.1], 1, &mut HashMap::new());
+    assert!(other_http.0.next().unwrap().unwrap().contains(THIRD));
+    assert!(!node.list(&server, FIRST).unwrap().contains(SECOND));
+}
+
+#[test]
+fn watch_cannot_resume_across_a_change_of_its_entry() {
+    if connect_if_asked() || !has_cgroups() || !can_run(&[Need::Program("curl")]) {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "namespaces: [first]");
+    let server = node.start();
+    let http = |pod: &str, query: &str| {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--unix-socket"]).arg(server.kubernetes_socket());
+        succeed(&mut within(&node.cgroup(pod), curl.arg(format!("http://node/api/v1/pods?{query}"))))
+    };
+    let revision = || {
+        let list: serde_json::Value = serde_json::from_str(&http(FIRST, "")).unwrap();
+        list["metadata"]["resourceVersion"].as_str().unwrap().to_owned()
+    };
+    // Returns whether the revision has expired on each API.
+    let expired = |pod: &str, revision: &str| {
+        let test = "access::entries::watch_cannot_resume_across_a_change_of_its_entry";
+        let (socket, _child) = connected_by(test, &server, &node.cgroup(pod), true);
+        let fields = [("x-pods-api-resume", revision), ("grpc-timeout", "1S")];
+        let code = RawClient::over(socket, &[]).run("/v1alpha1.Pods/WatchPods", &[], &fields).status().0;
+        let events = http(pod, &format!("watch=1&timeoutSeconds=1&resourceVersion={revision}"));
+        [code == Code::OutOfRange, events.contains("410")]
+    };
+    let before = revision();
+    assert_eq!(expired(FIRST, &before), [false; 2]);
+
+    // No pod changes, and the agent has no connection.
+    node.admit("first", "");
+    server.wait_for_report("metadata,profile=redacted");
+    assert_eq!(expired(FIRST, &before), [true; 2]);
+    assert_eq!(expired(SECOND, &before), [false; 2]);
+    let after = eventually("the next revision", TIMEOUT, || Some(revision()).filter(|it| *it != before));
+    assert_eq!(expired(FIRST, &after), [false; 2]);
+}
+
+#[test]
+fn invalid_entry_denies_only_its_account_and_is_named() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "fields: [status.podIps]");
+    node.admit("second", "");
+    let mut server = node.start();
+    let fault = "the entry \"first\" is invalid, and denies first/first: line 2: fields: ";
+    let denial = node.list(&server, FIRST).unwrap_err();
+    assert!(denial.contains(fault) && denial.contains("podIps"), "{denial}");
+    assert!(node.list(&server, SECOND).is_ok());
+    server.wait_for_log(fault);
+    for text in ["[+]access degraded", fault, "ago: the pod first/first with the service account first/first"]
+    {
+        server.wait_for_report(text);
+    }
+    assert_eq!(
+        [metric(&server, "denials_total", "first"), metric(&server, "denials_total", "second")],
+        [1.0, 0.0]
+    );
+
+    node.admit("first", "");
+    server.wait_for_report("[+]access ok");
+    assert!(node.list(&server, FIRST).is_ok());
+
+    node.admit("first", "enabled: false");
+    server.wait_for_report("the entry \"first\" has enabled: false");
+    server.wait_for_report("[+]access ok");
+    assert!(node.list(&server, FIRST).unwrap_err().contains("has enabled: false"));
+
+    // The file no longer says whose it is.
+    node.write("first", "serviceAccount: [");
+    server.wait_for_report("is invalid, and denies first/first");
+    assert!(server.stop().success());
+    server.restart();
+    server.wait_for_report("is invalid, and denies first/first");
+
+    fs::remove_file(node.accounts().join("first.yaml")).unwrap();
+    eventually("root to be unrestricted", TIMEOUT, || {
+        node.list(&server, FIRST).ok().filter(|it| it.contains(SECRET))
+    });
+}
+
+#[test]
+fn last_entries_stay_while_the_directory_is_missing_and_no_server_starts() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "");
+    let server = node.start();
+    let moved = node.files.path().join("moved");
+    fs::rename(node.accounts(), &moved).unwrap();
+    server.wait_for_report("the last entries stay");
+    assert!(!node.list(&server, FIRST).unwrap().contains(SECRET));
+
+    let mut next = server.beside(&[]);
+    assert_eq!(next.wait().code(), Some(1));
+    assert!(next.log().contains("cannot read the entries"), "{}", next.log());
+
+    fs::rename(moved, node.accounts()).unwrap();
+    node.admit("second", "");
+    server.wait_for_report("the entry \"second\" admits");
+    assert!(!server.http("/readyz?verbose").1.contains("the last entries stay"));
+}
+
+/// Returns a setup whose server runs in a cgroup.
+fn in_cgroup(setup: Setup, cgroup: &Path) -> Setup {
+    setup.within(&["sh", "-c", "echo $$ >\"$0/cgroup.procs\" && exec \"$@\"", cgroup.to_str().unwrap()])
+}
+
+#[test]
+fn root_in_the_own_pod_and_in_a_static_pod_does_not_wait_for_the_first_list() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "");
+    node.api_server.cluster().forbids_server = true;
+    let setup = node.setup().argument(&node.cgroups.argument());
+    let setup = setup.manifest("web.json", &manifest(THIRD, "shop", SECRET, "1"));
+    let server = in_cgroup(setup, &node.cgroup(SECOND)).listen();
+
+    let is_root = |pod: &str| node.run(&server, pod, &["whoami"]).unwrap().contains("admitted by uid=0");
+    assert!(is_root(SECOND) && !is_root(FIRST));
+    eventually("the static pod", TIMEOUT, || is_root(THIRD).then_some(()));
+    assert!(is_root("0123456789abcdef0123456789abcdef"), "this static pod has no manifest here");
+    let doctor = within(&node.cgroup(SECOND), &server.client_command(&["doctor"])).output().unwrap();
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("the entry \"first\""), "{}", stderr(&doctor));
+}
+
+#[test]
+fn root_is_served_in_a_node_that_runs_in_a_pod() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "");
+    // Without --cgroup-root, the server takes the outer pod for that of every caller, and never receives it.
+    let outer =
+        |path: &str| node.cgroups.create(&format!("kubepods/burstable/pod{THIRD}/{CONTAINER}/{path}"));
+    let server = in_cgroup(node.setup(), &outer("system.slice/pods-api.service")).start();
+    for path in ["init.scope".to_owned(), format!("kubepods/burstable/pod{SECOND}/{CONTAINER}")] {
+        let list = server.client_command(&["get", "pods", "-A", "-o", "json"]);
+        assert!(succeed(&mut within(&outer(&path), &list)).contains(SECRET));
+    }
+}
+
+#[test]
+fn check_shows_each_entry_and_warns_of_an_invalid_one() {
+    let accounts = tempfile::tempdir().unwrap();
+    fs::write(accounts.path().join("1.json"), r#"{"name": "a b", "serviceAccount": "a/a"}"#).unwrap();
+    fs::write(accounts.path().join("b.yml"), "serviceAccount: b/b\nmethods: [put]").unwrap();
+    let output = succeed(binary().args(["serve", "--check", "--accounts-dir"]).arg(accounts.path()));
+    assert!(output.contains("the entry \"a b\" admits serviceaccount=a/a,"), "{output}");
+    assert!(output.contains("warning: the entry \"b\" is invalid, and denies b/b: line 2"), "{output}");
+}
