@@ -57,6 +57,27 @@ pub(super) async fn wait_for_default_server(address: &ServerAddress) -> Result<(
     wait_for_restart(Path::new(DEFAULT_SOCKET), RESTART).await
 }
 
+/// Repeats `attempt` while the server is starting, restarting or being replaced, but at most for `limit`.
+/// Each attempt gets the time that is left.
+pub(super) async fn across_restarts<T>(
+    limit: Duration,
+    attempt: impl AsyncFn(Duration) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let start = Instant::now();
+    let mut has_told = false;
+    loop {
+        match attempt(limit.saturating_sub(start.elapsed())).await {
+            Err(error) if error.is_server_away() && start.elapsed() < limit => {}
+            result => return result,
+        }
+        if !has_told {
+            print_note("waiting for pods-api, which may be restarting")?;
+            has_told = true;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
 /// Waits until a server listens on the socket, if its directory shows that there was one.
 async fn wait_for_restart(socket: &Path, limit: Duration) -> Result<(), ClientError> {
     let is_present = async || match UnixStream::connect(socket).await {

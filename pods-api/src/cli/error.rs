@@ -221,6 +221,20 @@ impl ClientError {
         }
     }
 
+    /// Whether the server has stopped or is not ready yet, so that a later call can succeed.
+    pub(super) fn is_server_away(&self) -> bool {
+        match self {
+            Self::Call(status) | Self::WatchEnded(status) => {
+                // A status with a source is from a broken connection, and can have any code.
+                let has_stopped =
+                    status.code() == Code::Unavailable || std::error::Error::source(status).is_some();
+                has_stopped || status.message().starts_with("Kubelet is initializing")
+            }
+            Self::Handshake(..) | Self::WatchBroken => true,
+            _ => self.is_absent_server(),
+        }
+    }
+
     /// Creates the error for a socket to which the client cannot connect.
     pub(super) fn of_socket(path: PathBuf, source: io::Error) -> Self {
         match source.kind() {

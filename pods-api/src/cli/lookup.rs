@@ -20,9 +20,7 @@ use tonic::{Code, Status};
 use super::ServerAddress;
 use super::arguments::parse_duration;
 use super::completion::{namespace, output_format};
-use super::connect::{
-    MESSAGE_LIMIT, connect_to_pods_api, paced_call, wait_for_default_server, wait_until_ready,
-};
+use super::connect::{MESSAGE_LIMIT, across_restarts, connect_to_pods_api, paced_call, wait_until_ready};
 use super::container_stream::ContainerFeed;
 use super::containers::short_id;
 use super::error::ClientError;
@@ -87,15 +85,26 @@ pub struct Lookup {
 
 impl Lookup {
     pub(super) async fn run(self) -> Result<(), ClientError> {
-        if self.wait.is_some() {
-            wait_for_default_server(&self.target).await?;
+        let wait = self.wait.unwrap_or_default();
+        let (found, channel) = across_restarts(wait, async |left| self.find(left).await).await?;
+        if found.is_deleted {
+            print_note("the pod has left this node; this is its last known state")?;
+        } else if found.is_address_released {
+            print_note("the pod has finished or lost its sandbox, and has released this address")?;
         }
+        let options =
+            TableOptions { with_namespace: true, without_header: self.no_headers, ..Default::default() };
+        Printer::new(self.output, options).single(&found)?;
+        note_failing_sources(channel).await
+    }
+
+    /// Finds the pod at one server, and returns it with the connection.
+    async fn find(&self, wait: Duration) -> Result<(LookupOutput, Channel), ClientError> {
+        let start = Instant::now();
         let channel = connect_to_pods_api(&self.target).await?;
         wait_until_ready(&channel).await?;
         let grant = own_grant(channel.clone()).await?;
         let word = self.key.word().map(str::to_owned);
-        let start = Instant::now();
-        let wait = self.wait.unwrap_or_default();
         let linked = match word.as_deref().and_then(log_path) {
             Some(LogPath::CutLink { stem }) => Some(find_cut_link(&self.target, stem).await?),
             _ => None,
@@ -105,7 +114,7 @@ impl Lookup {
             (None, Some(namespace)) => {
                 Some(namespace.key(&ContainerFeed::new(&channel, &grant), wait).await?)
             }
-            (None, None) => self.key.key(self.namespace.as_deref().unwrap_or_default()),
+            (None, None) => self.key.clone().key(self.namespace.as_deref().unwrap_or_default()),
         };
         let max = if has_any_namespace(key.as_ref()) { NAMESPACE_WAIT } else { MAX_CALL_WAIT };
         let other_key = word.as_deref().and_then(other_meaning);
@@ -127,15 +136,7 @@ impl Lookup {
         } else if let Some(path) = word.filter(|_| found.container_id.is_empty()) {
             found.find_container_in(&path);
         }
-        if found.is_deleted {
-            print_note("the pod has left this node; this is its last known state")?;
-        } else if found.is_address_released {
-            print_note("the pod has finished or lost its sandbox, and has released this address")?;
-        }
-        let options =
-            TableOptions { with_namespace: true, without_header: self.no_headers, ..Default::default() };
-        Printer::new(self.output, options).single(&found)?;
-        note_failing_sources(channel).await
+        Ok((found, channel))
     }
 }
 

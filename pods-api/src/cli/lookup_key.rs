@@ -35,7 +35,7 @@ pub(super) const OOM_VICTIM: &str = "task_memcg=";
 const STATISTICS: &str = "Memory cgroup stats for ";
 
 /// The key of the lookup: exactly one of these.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]
 pub(super) struct KeyArguments {
     /// A name, UID or IP of the pod, the ID of a process or container in it, a namespace as `mnt:[INODE]`,

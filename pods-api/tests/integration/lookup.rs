@@ -2,6 +2,7 @@
 //! processes into them.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -194,6 +195,35 @@ fn lookup_by_name_waits_for_the_next_pod_after_a_deletion() {
     server.write_manifest(&file("db"), &pod("db", OTHER));
     let output = waiting.output();
     assert_eq!((printed(&output), is_deleted(&output)), (found("db", ""), false));
+}
+
+#[test]
+fn lookup_with_a_wait_outlasts_a_restart_of_the_server() {
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("link.sock");
+    let start_server = || {
+        let server = Setup::new().without_rate_limit().start();
+        // The first server finds no link.
+        let _ = fs::remove_file(&socket);
+        std::os::unix::fs::symlink(server.socket(), &socket).unwrap();
+        server
+    };
+    let mut command = Command::new(env!("CARGO_BIN_EXE_pods-api"));
+    command.args(["lookup", "shop/db-node-1", "--wait=1m", "--output=name", "--socket"]).arg(&socket);
+    let mut waiting = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut notes = BufReader::new(waiting.stderr.take().unwrap()).lines();
+    assert!(notes.next().unwrap().unwrap().contains("waiting for pods-api"));
+
+    let killed = start_server();
+    eventually("the client to connect", TIMEOUT, || {
+        (killed.metric("pods_api_connections")? > 0.0).then_some(())
+    });
+    drop(killed);
+    let server = start_server();
+    server.write_manifest(&file("db"), &pod("db", UID));
+    let output = waiting.wait_with_output().unwrap();
+    assert!(output.status.success(), "{:?}", notes.collect::<Vec<_>>());
+    assert!(String::from_utf8_lossy(&output.stdout).contains("db-node-1"));
 }
 
 #[test]
