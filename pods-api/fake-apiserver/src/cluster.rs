@@ -224,8 +224,9 @@ impl Cluster {
             "fieldsType": "FieldsV1",
             "fieldsV1": {"f:metadata": {"f:labels": {".": {}, "f:kubernetes.io/metadata.name": {}}}},
         });
+        let uid = format!("7c0f6a52-0000-4000-8000-{:012}", self.version);
         let metadata = json!({
-            "name": name, "uid": "7c0f6a52-0000-4000-8000-000000000001", "creationTimestamp": time,
+            "name": name, "uid": uid, "creationTimestamp": time,
             "labels": {"kubernetes.io/metadata.name": name}, "managedFields": [managed],
         });
         let namespace = json!({"metadata": metadata, "spec": {"finalizers": ["kubernetes"]}, "status": {"phase": "Active"}});

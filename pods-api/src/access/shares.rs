@@ -295,6 +295,14 @@ impl Taken {
         self.amount = amount;
     }
 
+    /// Whether the caller has used up its share, and `amount` is more than an equal part of that share for each
+    /// of its watches. If each such watch ends, the others fit into the share.
+    pub(crate) fn is_beyond_part_of_one_watch(&self, amount: usize) -> bool {
+        let limit = self.share.totals.caller_limits[self.resource as usize];
+        self.share.held(self.resource) >= limit
+            && amount.saturating_mul(self.share.held(Resource::Watches)) > limit
+    }
+
     /// Checks whether the caller may use more of the resource.
     ///
     /// # Errors

@@ -78,6 +78,16 @@ pub(super) enum Freshness {
     Latest,
 }
 
+impl Freshness {
+    fn to_query(self) -> String {
+        match self {
+            Self::Cached => "&resourceVersion=0".to_owned(),
+            Self::NotOlderThan(version) => format!("&resourceVersion={version}"),
+            Self::Latest => String::new(),
+        }
+    }
+}
+
 /// An open watch.
 #[derive(Debug)]
 pub(super) struct OpenWatch {
@@ -94,21 +104,14 @@ impl<T: Object> Collection<T> {
         api: &Requests,
         freshness: Freshness,
     ) -> Result<(Vec<T>, ResourceVersion, Option<OpenWatch>), ApiServerError> {
-        let version_query = match freshness {
-            Freshness::Cached => "&resourceVersion=0".to_owned(),
-            Freshness::NotOlderThan(version) => format!("&resourceVersion={version}"),
-            Freshness::Latest => String::new(),
-        };
-        // Tenants are routed by namespaces, so a cache that lags must not answer for them. Without a version,
-        // the cache of the API server first catches up, as it does for an informer.
-        let streamed_version = if self.resource == Resource::Pods { version_query.as_str() } else { "" };
-        match self.streaming_list(api, streamed_version).await {
+        match self.streaming_list(api, &self.streamed_freshness(freshness).to_query()).await {
             Err(error) if error.suggests_ordinary_list() => tracing::debug!(%error, "no streaming list"),
             result => return result,
         }
 
         // As in client-go. A smaller page of plain namespaces would be too short for compression.
         let limit = "limit=500";
+        let version_query = freshness.to_query();
         let query = match freshness {
             // With a limit, the API server would read the list from etcd instead of its cache.
             Freshness::NotOlderThan(_) => format!("resourceVersionMatch=NotOlderThan{version_query}"),
@@ -129,6 +132,12 @@ impl<T: Object> Collection<T> {
             page = self.read_items(response, &mut budget, &mut objects).await?;
         }
         Ok((objects, version, None))
+    }
+
+    /// How new a streaming list is. Tenants are routed by namespaces, so a cache that lags must not answer for
+    /// them. Without a version, the cache of the API server first catches up, as it does for an informer.
+    pub(super) fn streamed_freshness(&self, requested: Freshness) -> Freshness {
+        if self.resource == Resource::Pods { requested } else { Freshness::Latest }
     }
 
     /// Returns the latest state of the object with this name, if it exists, and the version that a list would

@@ -17,6 +17,8 @@ pub(crate) struct Reflector<T> {
     next_request: NextRequest,
     /// The version of the last list.
     list_version: ResourceVersion,
+    /// Whether the last list had the latest state of the cluster at some time after its request.
+    pub(crate) is_list_consistent: bool,
     retry_delay: RetryDelay,
 }
 
@@ -73,6 +75,7 @@ impl<T: Object> Reflector<T> {
             state: State::Waiting(Instant::now()),
             next_request: NextRequest::List(Freshness::Cached),
             list_version: ResourceVersion::default(),
+            is_list_consistent: false,
             retry_delay: RetryDelay::default(),
         }
     }
@@ -98,6 +101,10 @@ impl<T: Object> Reflector<T> {
                 if let Freshness::NotOlderThan(known) = freshness {
                     require_newer(known, version)?;
                 }
+                self.is_list_consistent = match streamed {
+                    Some(_) => self.collection.streamed_freshness(freshness) == Freshness::Latest,
+                    None => freshness == Freshness::Latest,
+                };
                 *watch = streamed;
                 self.next_request = NextRequest::Watch(version);
                 self.list_version = version;

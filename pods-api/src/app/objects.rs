@@ -14,9 +14,11 @@ use super::memory::list_limit;
 use super::node::LocalNode;
 use super::pipeline::Pipeline;
 use crate::apiserver::HealthMonitor;
+use crate::objects::pod_namespaces::PodSources;
 use crate::objects::{ClusterObjects, ObjectKind};
-use crate::pod::{ClusterFacts, NodeName};
+use crate::pod::{ArcCell, ClusterFacts, NodeName};
 use crate::service::{CheckState, ReadinessCheck};
+use crate::util::supervisor::supervised;
 use crate::watch::MetadataHub;
 
 /// The cache, and its tasks once they have started. Dropping this ends them.
@@ -25,8 +27,9 @@ pub(super) struct ObjectTasks {
     /// `None` if neither a source nor the proxy uses the API server.
     api_server: Option<Arc<HealthMonitor>>,
     facts: watch::Receiver<ClusterFacts>,
-    /// The name of the own Node. `None` if the API server is no source, so that only the proxy uses the cache.
-    served_node: Option<NodeName>,
+    /// The name of the own Node, and the checksum of the source's CA certificates. `None` if the API server is
+    /// no source, so that only the proxy uses the cache.
+    source: Option<(NodeName, Arc<ArcCell<u32>>)>,
     follower: JoinSet<()>,
     saver: JoinSet<()>,
     stop_saving: CancellationToken,
@@ -43,7 +46,7 @@ impl ObjectTasks {
             objects: node.objects.clone(),
             api_server,
             facts: node.facts.subscribe(),
-            served_node: node.api_server.is_some().then(|| node.name.clone()),
+            source: node.api_server.as_ref().map(|access| (node.name.clone(), access.authorities.clone())),
             follower: JoinSet::new(),
             saver: JoinSet::new(),
             stop_saving: CancellationToken::new(),
@@ -59,18 +62,30 @@ impl ObjectTasks {
         let pods = pipeline.store.snapshots();
         let store = pipeline.store.clone();
         let limit = list_limit(pipeline.memory.clone()).of_namespaces(move || store.load().held_bytes());
-        let limit_of_saver = limit.clone();
-        self.follower.spawn(async move { objects.follow(&api_server, facts, &pods, limit).await });
 
-        if let Some(node) = self.served_node.clone() {
+        if let Some((node, authorities)) = self.source.clone() {
+            let sources = PodSources {
+                pods: pods.clone(),
+                facts: facts.clone(),
+                api_server: api_server.clone(),
+                authorities,
+                limit: limit.clone(),
+            };
             let hub = pipeline.hub.clone();
-            hub.metadata().set_source(self.objects.clone(), node, self.facts.clone());
-            self.follower.spawn(async move { hub.metadata().relay().await });
+            hub.metadata().set_source(objects.clone(), node);
+            self.follower.spawn(async move {
+                let hub = hub.metadata();
+                tokio::join!(
+                    hub.relay(),
+                    supervised("namespaces of pods", hub.decide_pod_namespaces(sources))
+                );
+            });
         }
+        self.follower.spawn(async move { objects.follow(&api_server, facts, &pods, limit).await });
 
         let objects = self.objects.clone();
         let stop = self.stop_saving.clone().cancelled_owned();
-        self.saver.spawn(async move { objects.keep_saved(limit_of_saver, stop).await });
+        self.saver.spawn(async move { objects.keep_saved(stop).await });
     }
 
     /// Saves the objects a last time. A disk that hangs delays this only for a while.
@@ -100,6 +115,10 @@ pub(super) fn check(hub: &MetadataHub) -> Option<ReadinessCheck> {
         if status.state() != State::Current {
             state = CheckState::Degraded;
         }
+    }
+    if let Some(problem) = hub.read_problem() {
+        lines.push(format!("the namespaces of new pods are not known yet: {problem}"));
+        state = CheckState::Degraded;
     }
     if lines.is_empty() {
         return None;

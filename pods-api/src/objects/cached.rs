@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::object::ClusterObject;
 use super::saved::SavedObjects;
 use crate::apiserver::SLOW_RESPONSE;
-use crate::pod::{NodeName, PodUid, Revision, Snapshot};
+use crate::pod::{ClusterEpoch, Namespace, NamespaceUid, NodeName, PodUid, Revision, Snapshot};
 
 /// The size of the changes that are kept. An open watch that needs an older one expires.
 const MAX_HISTORY_BYTES: usize = 2 << 20;
@@ -19,7 +19,7 @@ const MAX_HISTORY_BYTES: usize = 2 << 20;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The namespace whose UID identifies a cluster, by the convention of OpenTelemetry. It cannot be deleted.
-const SYSTEM_NAMESPACE: &str = "kube-system";
+pub(super) const SYSTEM_NAMESPACE: &str = "kube-system";
 
 pub(crate) type ObjectsByName = OrdMap<Box<str>, Arc<ClusterObject>>;
 
@@ -41,6 +41,10 @@ pub(crate) struct CachedObjects {
     pub(crate) replacements: u64,
     /// Counts the lists, also those that have found no change.
     pub(crate) lists: u64,
+    /// When the last list began, if the API server has answered it with its latest state.
+    pub(super) consistent_list: Option<ReadStart>,
+    /// The UID of the namespace `kube-system`.
+    cluster: Option<NamespaceUid>,
     /// Counts the attempts that have ended as [`ObjectsState::Stale`]. Each ends the open watches.
     pub(crate) failures: u64,
     /// The history has all changes after this version.
@@ -51,6 +55,16 @@ pub(crate) struct CachedObjects {
     history_bytes: usize,
     /// The deleted namespaces that had pods on this node, by name.
     deleted: BTreeMap<Box<str>, DeletedNamespace>,
+    /// How many of `deleted` were left when those without pods were last removed.
+    swept_deleted: usize,
+}
+
+/// What the store had before a request was sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReadStart {
+    pub(super) began_at: Instant,
+    pub(super) revision: Revision,
+    pub(super) epoch: Option<ClusterEpoch>,
 }
 
 /// A namespace that the API server no longer has. Log shippers still need its labels for the last lines of
@@ -58,8 +72,10 @@ pub(crate) struct CachedObjects {
 #[derive(Debug)]
 struct DeletedNamespace {
     object: Arc<ClusterObject>,
-    /// Its pods when it was deleted. A later pod with this namespace belongs to a new one of the same name.
+    /// Its pods that were not deleted yet when it was. A later pod belongs to a new namespace of the same name.
     pods: Vec<PodUid>,
+    /// The revision of the store at that time. Its other pods were deleted up to that.
+    revision: Revision,
 }
 
 /// The versions before and after a list that has found no change. Between them, objects may have come and
@@ -106,14 +122,21 @@ pub(crate) struct ObjectChange {
 #[derive(Debug)]
 pub(crate) struct VersionExpired;
 
+impl ReadStart {
+    /// `pods` must have been loaded before the request.
+    pub(crate) fn after(pods: &Snapshot, now: Instant) -> Self {
+        Self { began_at: now, revision: pods.revision(), epoch: pods.origins.epoch() }
+    }
+}
+
 impl CachedObjects {
     /// Takes the objects that an earlier process has saved, unless the API server was faster with a list or
     /// a denial. Call this after [`CachedObjects::start`].
     pub(super) fn restore(&mut self, saved: SavedObjects) {
-        let is_forbidden = matches!(&self.state, ObjectsState::Stale(problem) if problem.is_forbidden);
-        if self.node != saved.node || self.exist() || is_forbidden {
+        if self.node != saved.node || self.exist() || self.is_forbidden() {
             return;
         }
+        self.cluster = cluster_uid(&saved.objects);
         self.objects = saved.objects;
         self.bytes = saved.bytes;
         self.version = saved.version;
@@ -159,14 +182,19 @@ impl CachedObjects {
         self.version != Revision::default()
     }
 
+    /// Whether the API server has confirmed that this server may not read the objects.
+    pub(super) fn is_forbidden(&self) -> bool {
+        matches!(&self.state, ObjectsState::Stale(problem) if problem.is_forbidden)
+    }
+
     /// The object that is least likely to be deleted.
     pub(super) fn lasting_object(&self) -> Option<&Arc<ClusterObject>> {
         self.objects.get(SYSTEM_NAMESPACE).or_else(|| self.objects.values().next())
     }
 
     /// The UID of the cluster that these namespaces are from.
-    pub(crate) fn cluster_uid(&self) -> Option<String> {
-        cluster_uid(&self.objects)
+    pub(crate) fn cluster_uid(&self) -> Option<&NamespaceUid> {
+        self.cluster.as_ref()
     }
 
     /// Stores the result of a list at the API server. If it has the same objects as before, the history
@@ -183,6 +211,7 @@ impl CachedObjects {
             self.gap = Some(VersionGap { start: self.version, end: version });
         } else {
             self.bytes = objects.values().map(|object| object.memory_bytes()).sum();
+            self.cluster = cluster_uid(&objects);
             self.objects = objects;
             self.oldest = version;
             self.gap = None;
@@ -192,6 +221,7 @@ impl CachedObjects {
         }
         self.version = version;
         self.lists += 1;
+        self.consistent_list = None;
     }
 
     /// Applies a watch event, and appends it to the history, from which watches read. `after` is the new
@@ -205,6 +235,9 @@ impl CachedObjects {
         };
         self.bytes -= before.as_deref().map_or(0, ClusterObject::memory_bytes);
         self.version = Revision(after.version);
+        if &*after.name == SYSTEM_NAMESPACE {
+            self.cluster = cluster_uid(&self.objects);
+        }
 
         // Evict the oldest changes while the history is too large. A watch that needs them will expire.
         while self.history_bytes > MAX_HISTORY_BYTES
@@ -220,11 +253,17 @@ impl CachedObjects {
     /// Keeps those of these deleted namespaces that have pods on this node. Forgets the earlier ones whose pods have
     /// gone.
     pub(super) fn keep_deleted(&mut self, namespaces: Vec<Arc<ClusterObject>>, pods: &Snapshot) {
-        self.deleted.retain(|_, namespace| namespace.has_pod_in(pods));
+        // A pass over all of them is due only when their number has doubled, so its cost per deletion is constant.
+        if self.deleted.len() >= 2 * self.swept_deleted {
+            self.deleted.retain(|_, namespace| namespace.has_pod_in(pods));
+            self.swept_deleted = self.deleted.len();
+        }
         for object in namespaces {
-            let pods: Vec<_> = pods.uids_in_namespace(&(*object.name).into()).cloned().collect();
-            if !pods.is_empty() {
-                self.deleted.insert(object.name.clone(), DeletedNamespace { object, pods });
+            let name = Namespace::from(&*object.name);
+            let living = pods.uids_in_namespace(&name).cloned().collect();
+            let deleted = DeletedNamespace { object, pods: living, revision: pods.revision() };
+            if deleted.has_pod_in(pods) {
+                self.deleted.insert(name.as_str().into(), deleted);
             }
         }
     }
@@ -258,12 +297,15 @@ impl CachedObjects {
 
 impl DeletedNamespace {
     fn has_pod_in(&self, pods: &Snapshot) -> bool {
-        self.pods.iter().any(|uid| pods.get_or_deleted(uid.as_str()).is_some())
+        let deleted = pods.tombstones();
+        let may_have_deleted_pod =
+            deleted.has_any_until(self.revision) && deleted.has_any_in(&(*self.object.name).into());
+        may_have_deleted_pod || self.pods.iter().any(|uid| pods.get_or_deleted(uid.as_str()).is_some())
     }
 }
 
-pub(super) fn cluster_uid(namespaces: &ObjectsByName) -> Option<String> {
-    namespaces.get(SYSTEM_NAMESPACE).map(|system| system.uid())
+pub(super) fn cluster_uid(namespaces: &ObjectsByName) -> Option<NamespaceUid> {
+    namespaces.get(SYSTEM_NAMESPACE).map(|system| system.identity().0)
 }
 
 pub(super) fn by_name(objects: impl IntoIterator<Item = Arc<ClusterObject>>) -> ObjectsByName {

@@ -12,21 +12,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::maybe_done;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, by_name, cluster_uid};
+use super::cached::{
+    CachedObjects, FollowProblem, ObjectsByName, ObjectsState, ReadStart, by_name, cluster_uid,
+};
+use super::convert::convert;
 use super::object::ClusterObject;
-use super::protobuf::read_namespace;
 use super::{ObjectCache, ObjectKind};
 use crate::apiserver::{
-    ApiServerError, Collection, Event, Health, HealthMonitor, IMPERSONATION_ADVICE, Identity,
-    MalformedResponse, MediaType, Object, Reflector, Requests, Resource, ResourceVersion, RestartReason,
+    ApiServerError, Collection, Event, Health, HealthMonitor, IMPERSONATION_ADVICE, Identity, Object,
+    Reflector, Requests, Resource, ResourceVersion, RestartReason,
 };
-use crate::pod::{ArcCell, ClusterFacts, PodFeed, Revision, Snapshot};
+use crate::pod::{ArcCell, ClusterEpoch, ClusterFacts, PodFeed, Revision, Snapshot};
 use crate::util::memory::ListLimit;
 
 /// How long the first list waits for the saved objects. It is half of the time that a client waits.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const OTHER_CLUSTER: &str = "the API server may be that of another cluster, or restored from a backup";
 
@@ -81,12 +83,13 @@ impl ObjectCache {
     ) {
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;
-        let mut identity_changes = facts.borrow().identity_changes;
+        let mut epoch = facts.borrow().epoch;
         loop {
+            let start = ReadStart::after(&pods.load(), Instant::now());
             let next = tokio::select! {
                 biased;
                 // The watch can still be open at the former cluster.
-                () = until_identity_changes(&mut facts, &mut identity_changes) => {
+                () = until_next_epoch(&mut facts, &mut epoch) => {
                     self.interrupt(OTHER_CLUSTER.to_owned());
                     reflector.reconnect();
                     continue;
@@ -99,7 +102,7 @@ impl ObjectCache {
                         // The next failure needs a new health check.
                         was_ready = false;
                     }
-                    self.apply(event, &pods.load());
+                    self.apply_after(reflector.is_list_consistent.then_some(start), event, &pods.load());
                     continue;
                 }
                 Err(error) => error,
@@ -201,25 +204,21 @@ impl ObjectCache {
             }
             ObjectKind::Namespace => (Resource::Namespaces, Identity::Own, None),
         };
-        Collection {
-            resource,
-            identity,
-            list_limit,
-            selected,
-            // An unchanged object shares its memory with the cached one.
-            decode: Box::new(move |media_type, object: &Bytes| {
-                let known = &cached.borrow().objects;
-                match media_type {
-                    MediaType::Json => decode(object, known).map(Some),
-                    MediaType::Protobuf => share(read_namespace(object), known).map(Some),
-                }
-            }),
-            compact: Box::new(std::convert::identity),
-        }
+        collection(resource, identity, selected, list_limit, cached)
     }
 
     /// Applies an event of the API server. `pods` decides which deleted namespaces are kept.
     pub(crate) fn apply(&self, event: Event<Arc<ClusterObject>>, pods: &Snapshot) {
+        self.apply_after(None, event, pods);
+    }
+
+    /// Like [`ObjectCache::apply`]. If the event is a consistent list, `start` is when that began.
+    pub(crate) fn apply_after(
+        &self,
+        start: Option<ReadStart>,
+        event: Event<Arc<ClusterObject>>,
+        pods: &Snapshot,
+    ) {
         let is_change = matches!(event, Event::Listed(..) | Event::Changed(_) | Event::Deleted(_));
         let keep_deleted = |cached: &mut CachedObjects, deleted| {
             if self.kind == ObjectKind::Namespace {
@@ -230,7 +229,7 @@ impl ObjectCache {
             Event::Connected { .. } => {}
             Event::Listed(objects, version) => {
                 let objects = by_name(objects);
-                if cluster_uid(&objects) == cluster_uid(&cached.objects) {
+                if cluster_uid(&objects).as_ref() == cached.cluster_uid() {
                     let missing = cached.objects.values().filter(|old| !objects.contains_key(&old.name));
                     let missing = missing.cloned().collect();
                     keep_deleted(cached, missing);
@@ -238,6 +237,7 @@ impl ObjectCache {
                     cached.forget_deleted();
                 }
                 cached.replace(objects, Revision(version.0));
+                cached.consistent_list = start;
                 // Stale objects stay so until the watch is open, because that can be what is refused.
                 if !matches!(cached.state, ObjectsState::Stale(_)) {
                     cached.state = ObjectsState::Current;
@@ -284,26 +284,29 @@ impl Object for Arc<ClusterObject> {
     }
 }
 
-/// Reads an object. Shares it if it is `known` and unchanged, so that a list needs little more memory.
-pub(crate) fn decode(text: &[u8], known: &ObjectsByName) -> Result<Arc<ClusterObject>, MalformedResponse> {
-    share(ClusterObject::read(serde_json::from_slice(text)?), known)
-}
-
-fn share(new: Option<ClusterObject>, known: &ObjectsByName) -> Result<Arc<ClusterObject>, MalformedResponse> {
-    let new = new.ok_or_else(|| MalformedResponse::new("an invalid object"))?;
-    match known.get(&new.name) {
-        Some(same) if **same == new => Ok(same.clone()),
-        _ => Ok(Arc::new(new)),
+/// Returns the requests for a resource. An unchanged object shares its memory with the one in `cached`.
+pub(super) fn collection(
+    resource: Resource,
+    identity: Identity,
+    selected: Option<String>,
+    list_limit: ListLimit,
+    cached: watch::Receiver<CachedObjects>,
+) -> Collection<Arc<ClusterObject>> {
+    Collection {
+        resource,
+        identity,
+        list_limit,
+        selected,
+        decode: Box::new(move |media_type, object: &Bytes| {
+            Ok(convert(media_type, object, &cached.borrow().objects))
+        }),
+        compact: Box::new(std::convert::identity),
     }
 }
 
-/// Returns when [`ClusterFacts::identity_changes`] differs from `known`, and stores it. It is cancel safe.
-async fn until_identity_changes(facts: &mut watch::Receiver<ClusterFacts>, known: &mut u64) {
-    let changed = facts
-        .wait_for(|facts| facts.identity_changes != *known)
-        .await
-        .map(|facts| facts.identity_changes)
-        .ok();
-    let Some(changes) = changed else { return std::future::pending().await };
-    *known = changes;
+/// Returns when [`ClusterFacts::epoch`] differs from `known`, and stores it. It is cancel safe.
+async fn until_next_epoch(facts: &mut watch::Receiver<ClusterFacts>, known: &mut ClusterEpoch) {
+    let changed = facts.wait_for(|facts| facts.epoch != *known).await.map(|facts| facts.epoch).ok();
+    let Some(epoch) = changed else { return std::future::pending().await };
+    *known = epoch;
 }

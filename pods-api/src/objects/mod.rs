@@ -5,8 +5,10 @@
 //! and the thread `http` read them.
 
 mod cached;
+mod convert;
 mod follow;
 mod object;
+pub(crate) mod pod_namespaces;
 mod protobuf;
 mod saved;
 #[cfg(test)]
@@ -21,9 +23,12 @@ use futures_util::FutureExt as _;
 use tokio::sync::watch::{Receiver, Ref, Sender};
 use tokio::time::timeout_at;
 
-pub(crate) use self::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, VersionExpired};
-pub(crate) use self::follow::decode;
+pub(crate) use self::cached::{
+    CachedObjects, FollowProblem, ObjectsByName, ObjectsState, ReadStart, VersionExpired,
+};
+pub(crate) use self::convert::decode;
 pub(crate) use self::object::{ClusterObject, ObjectKind};
+use self::pod_namespaces::PodNamespaces;
 use self::saved::{ObjectWriter, SavedObjects};
 use crate::apiserver::HealthMonitor;
 use crate::pod::{ArcCell, ClusterFacts, NodeName, Revision, Snapshot};
@@ -36,10 +41,11 @@ use crate::util::supervisor::supervised;
 /// The longest pause between two saves. A crash loses the changes of this time.
 const MAX_SAVE_PAUSE: Duration = Duration::from_secs(10);
 
-/// The caches of both kinds.
+/// The caches of both kinds, and the namespace of each pod.
 pub(crate) struct ClusterObjects {
     node: ObjectCache,
     namespaces: ObjectCache,
+    pub(crate) pod_namespaces: PodNamespaces,
 }
 
 /// The cached objects of one kind.
@@ -57,6 +63,7 @@ impl ClusterObjects {
         Self {
             node: ObjectCache::new(ObjectKind::Node, state_directory),
             namespaces: ObjectCache::new(ObjectKind::Namespace, state_directory),
+            pod_namespaces: PodNamespaces::new(state_directory),
         }
     }
 
@@ -89,11 +96,12 @@ impl ClusterObjects {
     }
 
     /// Saves the objects after each change. When `stop` completes, saves a last time and returns.
-    pub(crate) async fn keep_saved(&self, namespace_limit: ListLimit, stop: impl Future<Output = ()>) {
+    pub(crate) async fn keep_saved(&self, stop: impl Future<Output = ()>) {
         let stop = stop.shared();
         tokio::join!(
-            self.node.keep_saved(ListLimit::default(), stop.clone()),
-            self.namespaces.keep_saved(namespace_limit, stop)
+            self.node.keep_saved(stop.clone()),
+            self.namespaces.keep_saved(stop.clone()),
+            self.pod_namespaces.keep_saved(stop)
         );
     }
 }
@@ -166,7 +174,7 @@ impl ObjectCache {
     }
 
     /// Saves the objects after each change. When `stopped` completes, saves the last change and returns.
-    async fn keep_saved(&self, limit: ListLimit, stopped: impl Future<Output = ()>) {
+    async fn keep_saved(&self, stopped: impl Future<Output = ()>) {
         let Some(file) = &self.file else { return stopped.await };
         let stopped = async {
             stopped.await;
@@ -187,12 +195,5 @@ impl ObjectCache {
             }
         };
         file.keep_written(next_write, stopped).await;
-
-        let budget = limit.budget();
-        let finish = move |directory: &Path, name: &str| lock(&writer).finish(directory, name, budget);
-        if let Err(error) = file.access(Blocking::Disk, finish).await {
-            let file = self.kind.resource();
-            tracing::warn!(file, %error, "cannot save all objects, so an earlier release would miss their last changes");
-        }
     }
 }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
-use crate::pod::{Revision, Selector};
-use crate::wire::json_text;
+use crate::pod::{NamespaceUid, Revision, Selector};
+use crate::wire::{json_text, parse_rfc3339};
 
 /// What an object takes beside its texts: its struct, its entry in the map, and the headers of its allocations.
 const OVERHEAD_BYTES: usize = 256;
@@ -40,9 +40,11 @@ struct SentMetadata {
     annotations: Option<BTreeMap<String, String>>,
 }
 
-#[derive(Deserialize)]
-struct UidOnly {
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Identity {
     uid: Option<String>,
+    creation_timestamp: Option<String>,
 }
 
 impl ObjectKind {
@@ -137,7 +139,17 @@ impl ClusterObject {
     }
 
     pub(crate) fn uid(&self) -> String {
-        serde_json::from_str::<UidOnly>(&self.metadata).ok().and_then(|it| it.uid).unwrap_or_default()
+        self.read_identity().uid.unwrap_or_default()
+    }
+
+    /// The UID of a namespace, and its `creationTimestamp` in seconds since 1970.
+    pub(super) fn identity(&self) -> (NamespaceUid, Option<i64>) {
+        let Identity { uid, creation_timestamp } = self.read_identity();
+        (uid.unwrap_or_default().into(), creation_timestamp.and_then(|time| parse_rfc3339(&time).flatten()))
+    }
+
+    fn read_identity(&self) -> Identity {
+        serde_json::from_str(&self.metadata).unwrap_or_default()
     }
 }
 

@@ -5,8 +5,7 @@
 //! its name, its metadata and the rest of its text. The last two are empty if the object has gone.
 //!
 //! To *fold* the journal is to write all objects to a new file, and to remove the journal. That happens when
-//! the journal is as large as the objects, so on average each change is written twice. It also happens at a
-//! stop, because the next server may be a version that reads no journal.
+//! the journal is as large as the objects, so on average each change is written twice.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -144,21 +143,6 @@ impl ObjectWriter {
         }
     }
 
-    /// Folds the journal if there is one, even that of an earlier process.
-    pub(super) fn finish(&mut self, directory: &Path, name: &str, budget: ListBudget) -> io::Result<()> {
-        if !SavedJournal::exists(directory, name) {
-            return Ok(());
-        }
-        let saved = match self.last.take() {
-            Some((saved, _)) => Some(saved),
-            None => SavedObjects::load(directory, name, budget),
-        };
-        if let Some(saved) = saved {
-            self.fold(directory, name, saved)?;
-        }
-        Ok(())
-    }
-
     fn fold(&mut self, directory: &Path, name: &str, saved: SavedObjects) -> io::Result<u64> {
         let objects = saved.objects.values().cloned().collect();
         let content = ObjectsFile { node: saved.node.clone(), version: saved.version.0, objects };
@@ -167,9 +151,6 @@ impl ObjectWriter {
             // The checksum is faster with large pieces.
             let mut output = io::BufWriter::with_capacity(PIECE_BYTES, Identified { file, id });
             serde_json::to_writer(&mut output, &content)?;
-            // A version without a journal writes no newline. So its file has another ID, even if it has the
-            // same objects.
-            output.write_all(b"\n")?;
             output.flush()?;
             id = output.get_ref().id;
             Ok(())
@@ -200,7 +181,7 @@ impl<F: io::Write> io::Write for Identified<F> {
 }
 
 /// The error leaves the file in place, for a server with more memory.
-fn require_within(bytes: usize, mut budget: ListBudget) -> io::Result<()> {
+pub(super) fn require_within(bytes: usize, mut budget: ListBudget) -> io::Result<()> {
     budget.spend(bytes).map_err(|error| io::Error::other(format!("its list {error}")))
 }
 

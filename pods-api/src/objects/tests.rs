@@ -179,7 +179,7 @@ async fn list_is_never_older_than_the_watch_or_the_saved_objects() {
         assert_eq!(first.namespaces().state, ObjectsState::Current);
         assert_eq!(first.namespaces().replacements, 1, "the second list has found no change");
 
-        first.objects.keep_saved(ListLimit::default(), async {}).await;
+        first.objects.keep_saved(async {}).await;
         let second = Fixture::with(&server, Some(&state), ListLimit::default());
         second.until_current(ObjectKind::Namespace).await;
         assert_eq!((second.namespaces().objects.len(), second.namespaces().replacements), (1, 0));
@@ -201,7 +201,7 @@ async fn watch_resumes_without_a_list_in_the_same_cluster() {
             .await;
     }
     // The certificate authority is renewed.
-    fixture.facts.send_modify(|facts| facts.identity_changes += 1);
+    fixture.facts.send_modify(|facts| facts.epoch.0 += 1);
     sleep(10 * SECOND).await;
     assert_eq!(fixture.namespaces().state, ObjectsState::Current);
     assert_eq!(
@@ -229,7 +229,7 @@ async fn objects_of_the_former_cluster_are_never_current() {
             });
             *lock(&fixture.server) = new.clone();
             if does_former_run {
-                fixture.facts.send_modify(|facts| facts.identity_changes += 1);
+                fixture.facts.send_modify(|facts| facts.epoch.0 += 1);
             } else {
                 former.set_unreachable(true);
             }

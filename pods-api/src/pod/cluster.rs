@@ -3,7 +3,7 @@
 use imbl::OrdSet;
 use tokio::sync::watch;
 
-use super::{Namespace, NodeUid};
+use super::{ClusterEpoch, Namespace, NodeUid};
 
 /// The Node, the namespaces, and the state of the source. The thread `apiserver` sends this on a watch
 /// channel, and the thread `http` reads it.
@@ -11,8 +11,10 @@ use super::{Namespace, NodeUid};
 pub(crate) struct ClusterFacts {
     /// `None` until the source has read the Node. After `kubeadm reset`, it changes with the cluster.
     pub(crate) node_uid: Option<NodeUid>,
-    /// How often the source has found another CA or another Node, so that the cluster may be another one.
-    pub(crate) identity_changes: u64,
+    /// It rises when the source finds another CA or another Node, so that the cluster may be another one.
+    pub(crate) epoch: ClusterEpoch,
+    /// The checksum of the CA certificates of the source's last connection.
+    pub(crate) authorities: Option<u32>,
     /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the
     /// first list.
     pub(crate) namespaces: Option<OrdSet<Namespace>>,

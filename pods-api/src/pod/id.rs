@@ -56,6 +56,10 @@ text_id! {
     PodUid
 }
 text_id! {
+    /// `metadata.uid` of a namespace. That of `kube-system` identifies the cluster.
+    NamespaceUid
+}
+text_id! {
     /// `metadata.uid` of a Node.
     NodeUid
 }

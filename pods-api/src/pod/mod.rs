@@ -23,6 +23,7 @@ mod locate;
 mod mask_cache;
 mod merge;
 mod newer_fields;
+mod origins;
 pub(crate) mod outage;
 mod pool;
 mod readiness;
@@ -51,12 +52,14 @@ pub use container::ContainerRef;
 pub use field_selector::{FieldSelector, FieldSelectorError};
 pub use hint::{RuntimeHint, WatchExits};
 pub use id::{
-    CgroupId, ContainerId, Namespace, NodeName, NodeUid, Pid, PodName, PodUid, Revision, SandboxId,
+    CgroupId, ContainerId, Namespace, NamespaceUid, NodeName, NodeUid, Pid, PodName, PodUid, Revision,
+    SandboxId,
 };
 pub use kubelet_identity::{IdentityRank, KubeletIdentity};
 pub use list::{DeferredList, ListAnswer};
 pub(crate) use locate::UNKNOWN_CGROUP;
 pub use locate::{Locate, Located, PodLocation};
+pub use origins::ClusterEpoch;
 pub use pool::PodPool;
 pub use readiness::Readiness;
 pub use record::Record;

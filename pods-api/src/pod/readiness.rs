@@ -30,6 +30,12 @@ impl Readiness {
         self.waiting.load(Ordering::Acquire) == 0
     }
 
+    /// Whether the server is ready once these sources have been published.
+    pub(super) fn is_ready_with(&self, sources: &[SourceId]) -> bool {
+        let waiting = self.waiting.load(Ordering::Acquire);
+        sources.iter().fold(waiting, |waiting, source| waiting & !bit_of(*source)) == 0
+    }
+
     /// The names of the required sources whose pods are missing.
     pub fn waiting_for(&self) -> Vec<&'static str> {
         let waiting = self.waiting.load(Ordering::Acquire);

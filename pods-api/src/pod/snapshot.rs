@@ -11,6 +11,7 @@ use super::chunk_pages::{PageLayout, PagedPods};
 use super::id::{ContainerId, Namespace, PodName, PodUid, Revision};
 use super::list::{ListAnswer, ListBuilder, ListPiece};
 use super::mask_cache::MaskCache;
+use super::origins::PodOrigins;
 use super::record::Record;
 use super::selector::Selector;
 use super::table::{ChunkKey, PodTable};
@@ -34,18 +35,36 @@ pub struct Snapshot {
     pub(crate) reindexed: Vec<PodUid>,
     /// The pods whose tombstones have been removed since the previous snapshot.
     pub(crate) forgotten: Vec<PodUid>,
+    /// Which pods are of the API server's cluster.
+    pub(crate) origins: Arc<PodOrigins>,
+    /// Whether the source has changed `origins` since the previous snapshot.
+    pub(crate) has_new_origins: bool,
+    /// The pods that have proved to be of that cluster since the previous snapshot, after its first list.
+    pub(crate) newly_listed: Vec<PodUid>,
     /// See [`Snapshot::list`].
     lists: MaskCache<Arc<[Bytes]>>,
 }
 
 impl Snapshot {
     pub(super) fn new(revision: Revision, table: PodTable, tombstones: Tombstones) -> Self {
+        Self::with_origins(revision, table, tombstones, Arc::default())
+    }
+
+    pub(super) fn with_origins(
+        revision: Revision,
+        table: PodTable,
+        tombstones: Tombstones,
+        origins: Arc<PodOrigins>,
+    ) -> Self {
         Self {
             revision,
             table,
             tombstones,
             reindexed: Vec::new(),
             forgotten: Vec::new(),
+            origins,
+            has_new_origins: false,
+            newly_listed: Vec::new(),
             lists: MaskCache::default(),
         }
     }
@@ -84,12 +103,12 @@ impl Snapshot {
         self.table.by_name(namespace, name)
     }
 
-    /// The UIDs of the pods and of the tombstones in a namespace.
+    /// The UIDs of the pods in a namespace.
     pub(crate) fn uids_in_namespace<'a>(
         &'a self,
         namespace: &'a Namespace,
     ) -> impl Iterator<Item = &'a PodUid> {
-        self.table.index.in_namespace(namespace).chain(self.tombstones.index.in_namespace(namespace))
+        self.table.index.in_namespace(namespace)
     }
 
     /// The pods with this address, in UID order. Pods on the node's network share one.

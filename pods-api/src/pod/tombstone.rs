@@ -2,7 +2,8 @@
 //!
 //! A log shipper looks up a pod's metadata after the pod is gone. Tombstones expire after the time in the
 //! store's configuration. Beyond [`MAX_TOMBSTONES`] or 32 MiB, the oldest are dropped earlier. Only
-//! the store's thread changes them, and they are never saved.
+//! the store's thread changes them, and they are never saved. But a saved pod that has gone while no server ran
+//! gets one.
 
 use std::net::IpAddr;
 use std::ops::Bound;
@@ -68,6 +69,16 @@ impl Tombstones {
     pub(crate) fn after(&self, revision: Revision) -> impl Iterator<Item = &Tombstone> {
         let later = self.by_revision.range((Bound::Excluded(revision), Bound::Unbounded));
         later.filter_map(|(_, uid)| self.by_uid.get(uid))
+    }
+
+    /// Whether a namespace has a tombstone.
+    pub(crate) fn has_any_in(&self, namespace: &Namespace) -> bool {
+        self.index.in_namespace(namespace).next().is_some()
+    }
+
+    /// Whether a pod that was deleted up to this revision still has its tombstone.
+    pub(crate) fn has_any_until(&self, revision: Revision) -> bool {
+        self.by_revision.get_min().is_some_and(|(oldest, _)| *oldest <= revision)
     }
 
     /// The tombstones of pods with this name.

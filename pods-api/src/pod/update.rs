@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::id::{Namespace, PodName, PodUid};
+use super::origins::ClusterEpoch;
 use super::reported::status_of;
 use super::runtime_state::RuntimeState;
 use crate::wire::{PodEdit, canonical_pod};
@@ -101,7 +102,8 @@ pub enum Update {
         /// All saved pods.
         pods: Vec<SourcePod>,
     },
-    /// The pods that clients got before a restart. A late report does not undo their statuses.
+    /// The pods that clients got before a restart. A late report does not undo their statuses, and those that
+    /// no source has any more become deleted pods.
     /// Must be the first update.
     Shown(Vec<SourcePod>),
     /// The pods that had a deletion timestamp before a restart. Those that still run are served until they
@@ -117,6 +119,8 @@ pub enum Update {
         /// The pods that are gone, except those that are also in `pods`.
         gone: Vec<PodUid>,
     },
+    /// The API server may be that of another cluster. Its next list shows which pods are of that cluster.
+    OtherCluster(ClusterEpoch),
     /// The source is connected, and has sent everything that it missed before.
     Connected(SourceId),
     /// The source could not connect, or has lost its connection. Its pods stay.

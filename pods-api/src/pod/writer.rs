@@ -4,7 +4,9 @@
 //! changes. Each has its own revision.
 
 mod apply_update;
+mod earlier_pods;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -20,6 +22,7 @@ use super::exit_delay::NewExits;
 use super::id::{PodUid, Revision};
 use super::live::LivePods;
 use super::merge::{AffectedPods, SourcePods};
+use super::origins::PodOrigins;
 use super::outage::{NodeReadiness, OutageReport, ProbeRun};
 use super::pool::PodPool;
 use super::readiness::Readiness;
@@ -98,6 +101,15 @@ pub struct StoreWriter<S> {
     reindexed: Vec<PodUid>,
     /// See [`Snapshot::forgotten`]. These have to be published, too.
     forgotten: Vec<PodUid>,
+    origins: Arc<PodOrigins>,
+    /// Whether `origins` have changed since the last publication.
+    has_new_origins: bool,
+    /// See [`Snapshot::newly_listed`].
+    newly_listed: Vec<PodUid>,
+    /// The pods that an earlier process has saved, until the sources have shown which of them have gone.
+    saved: BTreeMap<PodUid, SourcePod>,
+    /// Whether the pods of the API server have come, or those that stand in for them.
+    has_api_pods: bool,
     /// The sources whose complete set of pods is in the next publication. Readiness needs the first one of
     /// each.
     delivered: Vec<SourceId>,
@@ -139,6 +151,11 @@ impl<S: EventSink> StoreWriter<S> {
             exits: NewExits::default(),
             reindexed: Vec::new(),
             forgotten: Vec::new(),
+            origins: Arc::default(),
+            has_new_origins: false,
+            newly_listed: Vec::new(),
+            saved: BTreeMap::new(),
+            has_api_pods: false,
             delivered: Vec::new(),
             published,
             readiness: Arc::new(Readiness::new(&config.required)),
@@ -172,12 +189,15 @@ impl<S: EventSink> StoreWriter<S> {
         self.update_table(settled, now);
         self.end_disputes(now);
         self.apply_static_pods(now);
+        if !self.saved.is_empty() {
+            self.delete_missing_saved_pods(now);
+        }
         self.forgotten.extend(self.tombstones.expire(now.instant, self.tombstones_kept_for));
 
         // Publish only if the snapshot differs. `reindexed` has the pods that got a new container or sandbox
         // without a change of their status.
         let has_news = !self.forgotten.is_empty() || !self.reindexed.is_empty() || !self.changes.is_empty();
-        if has_news || self.revision != self.published.load().revision() {
+        if has_news || self.has_new_origins || self.revision != self.published.load().revision() {
             self.publish(start);
         }
         self.live.outage.publish();
@@ -443,6 +463,12 @@ impl<S: EventSink> StoreWriter<S> {
     }
 
     fn delete(&mut self, uid: &PodUid, now: Now) {
+        self.sources.record_deletion(uid);
+        self.live.outage.remove(uid);
+        self.move_to_tombstones(uid, now);
+    }
+
+    fn move_to_tombstones(&mut self, uid: &PodUid, now: Now) {
         let Some(old) = self.table.remove(uid.as_str()) else { return };
         let shares_name =
             self.namesakes > 0 && self.table.by_name(old.namespace(), old.name()).next().is_some();
@@ -450,8 +476,6 @@ impl<S: EventSink> StoreWriter<S> {
             self.namesakes -= 1;
         }
         self.revision = self.next_revision(shares_name);
-        self.sources.record_deletion(uid);
-        self.live.outage.remove(uid);
         let tombstone = Tombstone { record: old.clone(), deleted: self.revision, left: now.instant };
         self.forgotten.extend(self.tombstones.insert(tombstone));
         self.record_change(PodChange::deleted(old, self.revision, now.unix_seconds));
@@ -464,7 +488,12 @@ impl<S: EventSink> StoreWriter<S> {
     }
 
     fn publish(&mut self, start: Instant) {
-        let mut snapshot = Snapshot::new(self.revision, self.table.clone(), self.tombstones.clone());
+        self.forget_origins();
+        let origins = self.origins.clone();
+        let mut snapshot =
+            Snapshot::with_origins(self.revision, self.table.clone(), self.tombstones.clone(), origins);
+        snapshot.has_new_origins = std::mem::take(&mut self.has_new_origins);
+        snapshot.newly_listed = std::mem::take(&mut self.newly_listed);
         snapshot.reindexed = std::mem::take(&mut self.reindexed);
         snapshot.forgotten = std::mem::take(&mut self.forgotten);
         let snapshot = Arc::new(snapshot);

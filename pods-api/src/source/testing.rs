@@ -38,6 +38,7 @@ impl StoredPods {
             Update::Connected(_) => self.is_connected = true,
             Update::Disconnected(_) => self.is_connected = false,
             Update::NodeAddresses(addresses) => self.addresses.push(addresses),
+            Update::OtherCluster(_) => {}
             other @ (Update::Shown(_)
             | Update::Terminating(_)
             | Update::SkipRevision

@@ -97,10 +97,6 @@ impl JournalWriter {
 }
 
 impl SavedJournal {
-    pub(crate) fn exists(directory: &Path, file: &str) -> bool {
-        directory.join(journal_of(file)).exists()
-    }
-
     /// Returns `None` if `file` has no journal, or that is something else. Later entries do not count.
     pub(crate) fn open(directory: &Path, file: &str) -> Option<Self> {
         open_file(directory, &journal_of(file), |file| match FileRange::after(FORMAT, file)? {

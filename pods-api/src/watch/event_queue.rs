@@ -13,6 +13,7 @@ use super::{
     EndReason, ListEntry, ListedWatch, SubscribeError, WatchKind, WatchOptions, WatcherId, WatcherInfo,
 };
 use crate::access::{Resource, Taken};
+use crate::net::transport::WorkBudget;
 use crate::util::lock;
 use crate::wire::Mask;
 
@@ -24,8 +25,8 @@ pub(crate) trait QueuedWatch {
     type Message: prost::Message;
 
     /// Queues what has been published. The worker calls this after each publication, even if the client does
-    /// not read.
-    fn fill(&mut self);
+    /// not read. Returns `false` if the rest has to wait for the caller's next turn.
+    fn fill(&mut self, budget: &mut WorkBudget) -> bool;
 
     /// Returns the next event. `None` if the worker must wait for one.
     ///
@@ -140,6 +141,10 @@ impl<E: QueuedEvent> EventQueue<E> {
     /// Ends or coalesces the watch if it is slow. `waiting_before` is the length of the queue before the
     /// burst.
     pub(super) fn end_burst(&mut self, waiting_before: usize) {
+        // A client that reads at once has no queue, but each of its watches remembers its IDs.
+        if self.bytes.is_beyond_part_of_one_watch((self.remembered_ids + self.events.len()) * ENTRY_BYTES) {
+            return self.end_as_slow();
+        }
         if self.events.len() == waiting_before {
             return;
         }
@@ -153,10 +158,7 @@ impl<E: QueuedEvent> EventQueue<E> {
         };
         let is_over_share = || !was_empty && self.bytes.check().is_err();
         if (is_slow && !may_coalesce()) || is_over_share() {
-            self.count_stalled();
-            self.is_lagged = true;
-            self.events.clear();
-            self.recount_bytes();
+            self.end_as_slow();
         } else if is_slow {
             self.coalesce();
             self.recount_bytes();
@@ -198,6 +200,13 @@ impl<E: QueuedEvent> EventQueue<E> {
         if !self.is_lagged {
             self.hub.stats.count_dropped();
         }
+    }
+
+    fn end_as_slow(&mut self) {
+        self.count_stalled();
+        self.is_lagged = true;
+        self.events = VecDeque::new();
+        self.recount_bytes();
     }
 
     /// Keeps only the newest event of each key, in the place of its oldest.

@@ -6,8 +6,6 @@
 //! neither on the number of pods nor on that of namespaces.
 
 mod kind;
-mod membership;
-mod pod_namespaces;
 mod selected_pods;
 mod status;
 #[cfg(test)]
@@ -17,21 +15,20 @@ mod told_pods;
 mod watcher;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use pods_api_proto::podsapi::v1::KindStatus;
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
-use self::membership::Standing;
-use self::pod_namespaces::PodNamespaces;
 use self::told_pods::ToldPods;
 pub(crate) use self::watcher::{MetadataRequest, MetadataWatcher};
-use super::log::Log;
+use super::log::{Log, LogReader};
 use super::wakers::Wakers;
+use crate::objects::pod_namespaces::{PodSources, VerdictWriter, Verdicts};
 use crate::objects::{CachedObjects, ClusterObject, ClusterObjects, ObjectCache, ObjectKind};
-use crate::pod::{ArcCell, ChangeKind, ClusterFacts, NodeName, PodChange, PodUid, Snapshot};
+use crate::pod::{ArcCell, ChangeKind, NodeName, PodChange, PodUid, Snapshot};
 use crate::util::lock;
 
 /// For how long a kind still counts as wanted after its last watch has ended. That is enough to run `doctor`,
@@ -44,19 +41,17 @@ pub(crate) struct MetadataHub {
     /// Set before the workers have clients, unless the API server is no source.
     source: OnceLock<ObjectSource>,
     snapshots: Arc<ArcCell<Snapshot>>,
-    /// The pods that were added, relabelled or deleted, that terminate, or whose tombstones have gone. The
-    /// store appends.
+    /// The pods that were added, relabelled or deleted, that have proved to be of the cluster, or whose
+    /// tombstones have gone. The store appends.
     pods: Log<PodUid>,
     /// Whether a watch has asked for the namespace of each pod. It is ordered like `open`.
     follows_pods: AtomicBool,
     /// The store tells the control thread that it has logged pods.
     has_logged_pods: Notify,
-    /// The control thread and the workers lock it, after they have borrowed the cached namespaces.
-    pod_namespaces: Mutex<PodNamespaces>,
-    /// The pods that have got another verdict. Only the holder of `pod_namespaces` appends.
+    /// The pods that have got another verdict. The control thread appends, after it has published them.
     decided: Log<PodUid>,
     /// The last state of the Node, also after its deletion, with the cache's count of lists at that time.
-    /// It is locked like `pod_namespaces`.
+    /// The control thread and the workers lock it, after they have borrowed the cached Node.
     last_node: Mutex<Option<(Arc<ClusterObject>, u64)>>,
     /// The number of open watches of each kind. A watch counts itself before it loads the pods, and the store
     /// reads the count after it has published them. Both use `SeqCst`, so that one of them sees the other.
@@ -73,7 +68,6 @@ pub(crate) struct MetadataHub {
 struct ObjectSource {
     objects: Arc<ClusterObjects>,
     node: NodeName,
-    facts: watch::Receiver<ClusterFacts>,
 }
 
 impl MetadataHub {
@@ -84,7 +78,6 @@ impl MetadataHub {
             pods: Log::new(),
             follows_pods: AtomicBool::new(false),
             has_logged_pods: Notify::new(),
-            pod_namespaces: Mutex::default(),
             decided: Log::new(),
             last_node: Mutex::default(),
             open: Default::default(),
@@ -94,43 +87,60 @@ impl MetadataHub {
         }
     }
 
-    /// Sets the cache that watches read, the name of the own Node, and the state of the source of pods.
-    /// Without them, watches say that the API server is no source.
-    pub(crate) fn set_source(
-        &self,
-        objects: Arc<ClusterObjects>,
-        node: NodeName,
-        facts: watch::Receiver<ClusterFacts>,
-    ) {
-        let _ = self.source.set(ObjectSource { objects, node, facts });
+    /// Sets the cache that watches read, and the name of the own Node. Without them, watches say that the API
+    /// server is no source.
+    pub(crate) fn set_source(&self, objects: Arc<ClusterObjects>, node: NodeName) {
+        let _ = self.source.set(ObjectSource { objects, node });
     }
 
     /// Wakes the watches after each change of the cache, and when the wait for a first list is over. Runs
     /// until it is dropped, if there is a cache.
     pub(crate) async fn relay(&self) {
-        let Some(ObjectSource { objects, facts, .. }) = self.source.get() else { return };
+        let Some(ObjectSource { objects, .. }) = self.source.get() else { return };
         tokio::join!(
             self.relay_kind(objects.get(ObjectKind::Node)),
             self.relay_kind(objects.get(ObjectKind::Namespace)),
-            self.note_pod_namespaces(objects.get(ObjectKind::Namespace), facts.clone()),
         );
     }
 
-    /// Keeps the namespaces of the pods current, also for the watches to come.
-    async fn note_pod_namespaces(&self, cache: &ObjectCache, mut facts: watch::Receiver<ClusterFacts>) {
+    /// Finds out the namespace of each pod, from the first watch that asks for it on. Runs until it is dropped,
+    /// if there is a cache.
+    pub(crate) async fn decide_pod_namespaces(&self, sources: PodSources) {
+        let Some(ObjectSource { objects, .. }) = self.source.get() else { return };
         while !self.follows_pods.load(Ordering::SeqCst) {
             self.has_logged_pods.notified().await;
         }
-        let mut changes = cache.subscribe();
+        let mut logged = self.pods.reader();
+        let mut writer = VerdictWriter::new(objects, sources);
+        writer.restore().await;
         loop {
-            let due = self.pod_namespaces(&changes.borrow_and_update()).next_due();
+            // The store logs a pod after it has published it, so the writer finds each of these pods.
+            if let Some(decided) = writer.update(take_pods(&mut logged, usize::MAX)) {
+                self.note_verdicts(decided);
+            }
             tokio::select! {
                 () = self.has_logged_pods.notified() => {}
-                Ok(()) = changes.changed() => {}
-                Ok(()) = facts.changed() => {}
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                () = writer.until_due() => {}
             }
         }
+    }
+
+    /// Notifies the watches of new verdicts, which have been published.
+    fn note_verdicts(&self, pods: Vec<PodUid>) {
+        for pod in pods {
+            self.decided.append(pod);
+        }
+        self.wakers.wake();
+    }
+
+    /// `None` if the API server is no source.
+    fn verdicts(&self) -> Option<Arc<Verdicts>> {
+        Some(self.source.get()?.objects.pod_namespaces.verdicts.load_full())
+    }
+
+    /// Why the last read of a namespace has failed, if pods wait for one.
+    pub(crate) fn read_problem(&self) -> Option<String> {
+        (*self.source.get()?.objects.pod_namespaces.problem.load_full()).clone()
     }
 
     /// Begins to note the namespace of each pod, if this is the first watch that asks.
@@ -138,20 +148,6 @@ impl MetadataHub {
         self.follows_pods.store(true, Ordering::SeqCst);
         self.has_logged_pods.notify_one();
         ToldPods::new(&self.decided)
-    }
-
-    /// Brings the namespaces of the pods up to date, and returns them.
-    fn pod_namespaces(&self, cached: &CachedObjects) -> MutexGuard<'_, PodNamespaces> {
-        let mut namespaces = lock(&self.pod_namespaces);
-        let Some(source) = self.source.get() else { return namespaces };
-        let decided = namespaces.update(cached, &source.facts, &self.pods, &self.snapshots);
-        if !decided.is_empty() {
-            for pod in decided {
-                self.decided.append(pod);
-            }
-            self.wakers.wake();
-        }
-        namespaces
     }
 
     /// Notes the cached Node, and returns its last state.
@@ -198,7 +194,7 @@ impl MetadataHub {
             let cached = source.objects.get(kind).borrow();
             // While the first list is under way, nothing is wrong yet.
             if cached.start_deadline().is_none() {
-                wanted.push((kind, status::of(&cached, true)));
+                wanted.push((kind, status::of(&cached, false, true)));
             }
         }
         wanted
@@ -210,11 +206,10 @@ impl MetadataHub {
         if !follows_pods && !self.is_watched(ObjectKind::Namespace) {
             return;
         }
-        let changed = changes
-            .iter()
-            .filter(|change| can_change_selection(change) || (follows_pods && is_leaving(change)));
-        let mut has_news = false;
-        for uid in changed.map(|change| change.record().uid()).chain(&snapshot.forgotten) {
+        let changed = changes.iter().filter(|change| can_change_selection(change));
+        let others = snapshot.forgotten.iter().chain(&snapshot.newly_listed);
+        let mut has_news = snapshot.has_new_origins;
+        for uid in changed.map(|change| change.record().uid()).chain(others) {
             self.pods.append(uid.clone());
             has_news = true;
         }
@@ -259,7 +254,12 @@ fn can_change_selection(change: &PodChange) -> bool {
         || change.old_state().is_some_and(|old| old.labels() != change.record().labels())
 }
 
-/// A deletion timestamp can decide which namespace a pod belongs to.
-fn is_leaving(change: &PodChange) -> bool {
-    matches!(Standing::of(change.record()), Standing::Terminating | Standing::Gone)
+/// Reads up to `limit` pods from a log.
+fn take_pods(reader: &mut LogReader<PodUid>, limit: usize) -> Vec<PodUid> {
+    let next = || {
+        let pod = reader.peek()?.clone();
+        reader.advance();
+        Some(pod)
+    };
+    std::iter::from_fn(next).take(limit).collect()
 }

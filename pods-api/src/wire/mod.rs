@@ -53,7 +53,7 @@ pub use quantity::Quantity;
 pub(crate) use schema::volume_sources;
 pub use splice::PodEdit;
 pub(crate) use text::{decode_pod, repair_message, repair_text};
-pub(crate) use time::{LAST_RFC3339_SECOND, format_rfc3339};
+pub(crate) use time::{LAST_RFC3339_SECOND, format_rfc3339, parse_rfc3339};
 pub(crate) use tree::TextError;
 pub use tree::{TreeNode, Value};
 pub(crate) use unknown_fields::unknown_fields;

@@ -17,6 +17,9 @@ use crate::objects::ObjectKind;
 use crate::service::{PodReader, Selection};
 use crate::watch::{ContainerWatcher, MetadataWatcher, QueuedWatch};
 
+/// What building a message costs for each of its bytes. These watches share no encoded events.
+const ENCODED_BYTE_COST: usize = 8;
+
 /// Opens a watch of containers with the options in `metadata`.
 pub(super) fn watch_containers(
     reader: PodReader<'_>,
@@ -82,17 +85,18 @@ pub(super) fn pump(
     stream: StreamId,
     budget: &mut WorkBudget,
 ) -> PumpEnd {
-    watcher.fill();
+    let is_filled = watcher.fill(budget);
     while http2.queued(stream) < QUEUE_LOW_WATER {
         if budget.is_spent() {
             return PumpEnd::BudgetSpent;
         }
-        match watcher.next_event() {
-            Ok(Some(event)) => response::send_data(http2, stream, message::encode(&*event)),
+        let message = match watcher.next_event() {
+            Ok(Some(event)) => message::encode(&*event),
             Ok(None) => break,
             Err(reason) => return PumpEnd::Closed(end_status(reason)),
-        }
-        budget.spend(MESSAGE_COST);
+        };
+        budget.spend(MESSAGE_COST + message.len() * ENCODED_BYTE_COST);
+        response::send_data(http2, stream, message);
     }
-    PumpEnd::Idle
+    if is_filled { PumpEnd::Idle } else { PumpEnd::BudgetSpent }
 }

@@ -11,7 +11,12 @@ use crate::watch::Hub;
 
 /// The cached namespaces.
 pub(crate) fn namespaces(scrape: &mut Scrape<'_>, objects: &ClusterObjects) -> fmt::Result {
-    scrape.gauge("pods_api_namespace_bytes", "Memory of the cached namespaces", objects.namespace_bytes())
+    scrape.gauge("pods_api_namespace_bytes", "Memory of the cached namespaces", objects.namespace_bytes())?;
+    scrape.counter(
+        "pods_api_namespace_reads",
+        "Requests for one namespace, which find out the namespace of new pods",
+        objects.pod_namespaces.reads(),
+    )
 }
 
 /// Watches, their events and their memory.

@@ -48,7 +48,7 @@ impl Fixture {
         SavedObjects::load(self.directory.path(), NAME, ListLimit::default().budget()).unwrap()
     }
 
-    /// Reads the file as a version without a journal does.
+    /// Reads the file without its journal.
     fn file(&self) -> ObjectsFile {
         serde_json::from_slice(&fs::read(self.directory.path().join(NAME)).unwrap()).unwrap()
     }
@@ -66,7 +66,7 @@ fn objects_in_the_first_format_are_read_and_written() {
     assert!(fixture.current.objects["a"].has_labels(&Selector::parse("team=red").unwrap()));
     fixture.writer = ObjectWriter::default();
     fixture.save();
-    assert_eq!(fs::read_to_string(path).unwrap(), text + "\n");
+    assert_eq!(fs::read_to_string(path).unwrap(), text);
 }
 
 #[test]
@@ -114,32 +114,19 @@ fn journal_that_breaks_off_gives_the_state_of_an_earlier_save() {
 }
 
 #[test]
-fn journal_is_ignored_once_a_version_without_one_has_written_the_file() {
+fn file_that_ends_with_a_newline_is_read_with_its_journal() {
     let mut fixture = Fixture::new(10);
-    let first = fixture.current.clone();
+    let directory = fixture.directory.path().to_owned();
+    let text = [fs::read(directory.join(NAME)).unwrap(), b"\n".into()].concat();
+    fs::write(directory.join(NAME), &text).unwrap();
+    let mut id = SavedFileId::default();
+    id.add(&text);
+    fixture.writer.last = Some((fixture.current.clone(), JournalWriter::new(&directory, NAME, id).unwrap()));
+
     fixture.label(1, "red");
     fixture.save();
-
-    // That version even writes the same objects.
-    fs::write(fixture.directory.path().join(NAME), serde_json::to_vec(&fixture.file()).unwrap()).unwrap();
-    assert_eq!(fixture.load(), first);
-}
-
-#[test]
-fn file_is_complete_after_a_stop_even_if_the_journal_is_that_of_a_crashed_server() {
-    for has_crashed in [false, true] {
-        let mut fixture = Fixture::new(10);
-        fixture.label(10, "red");
-        fixture.save();
-        assert_eq!(fixture.file().objects.len(), 10);
-
-        if has_crashed {
-            fixture.writer = ObjectWriter::default();
-        }
-        fixture.writer.finish(fixture.directory.path(), NAME, ListLimit::default().budget()).unwrap();
-        assert_eq!(fixture.file().objects.len(), 11);
-        assert!(!fixture.directory.path().join(JOURNAL).exists());
-    }
+    assert!(directory.join(JOURNAL).exists());
+    assert_eq!(fixture.load(), fixture.current);
 }
 
 #[test]

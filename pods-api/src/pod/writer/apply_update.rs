@@ -1,7 +1,10 @@
 //! Applies an update to the sources, static pods and live states, and finds the pods that it affects.
 
+use std::sync::Arc;
+
 use super::{EventSink, Now, StoreWriter};
 use crate::pod::merge::AffectedPods;
+use crate::pod::origins::PodOrigins;
 use crate::pod::update::{SourceId, SourcePod, Update};
 
 impl<S: EventSink> StoreWriter<S> {
@@ -24,6 +27,9 @@ impl<S: EventSink> StoreWriter<S> {
             // A complete list of the API server or the kubelet.
             Update::Set { source, pods } => {
                 self.delivered.push(source);
+                if source == SourceId::ApiServer {
+                    self.record_list(&pods);
+                }
                 let affected = self.sources.set(source, pods, now.instant);
                 self.accept_kubelet_list();
                 self.update_static_pods(source, &affected);
@@ -44,8 +50,9 @@ impl<S: EventSink> StoreWriter<S> {
                     // An outage may have ended while no server ran.
                     self.live.outage.resume(now.instant);
                 }
-                let canonical = pods.into_iter().map(SourcePod::canonical);
-                self.live.saved = Some(canonical.map(|it| (it.uid, it.pod)).collect());
+                self.saved = pods.into_iter().map(|pod| (pod.uid.clone(), pod.canonical())).collect();
+                self.live.saved =
+                    Some(self.saved.values().map(|it| (it.uid.clone(), it.pod.clone())).collect());
                 AffectedPods::new()
             }
             // The pods that were terminating before a restart. They are served while they still run.
@@ -55,9 +62,17 @@ impl<S: EventSink> StoreWriter<S> {
                 AffectedPods::new()
             }
             Update::Changes { source, pods, gone } => {
+                if source == SourceId::ApiServer {
+                    self.record_reported(&pods);
+                }
                 let affected = self.sources.change(source, pods, gone, now.instant);
                 self.update_static_pods(source, &affected);
                 affected
+            }
+            Update::OtherCluster(epoch) => {
+                self.origins = Arc::new(PodOrigins::new(epoch));
+                self.has_new_origins = true;
+                AffectedPods::new()
             }
             Update::Connected(source) => {
                 let affected = self.sources.connect(source, now.instant);

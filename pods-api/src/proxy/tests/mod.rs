@@ -215,7 +215,7 @@ fn start_background(proxy: &Arc<AgentProxy>, api: &Arc<KubernetesApi>) -> JoinSe
     });
     background.spawn(async move {
         let _saving = saver.is_saving_over.subscribe();
-        saver.objects.keep_saved(ListLimit::default(), is_set(&saver.is_saving_over)).await;
+        saver.objects.keep_saved(is_set(&saver.is_saving_over)).await;
     });
     background
 }

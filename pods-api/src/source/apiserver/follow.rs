@@ -351,10 +351,15 @@ impl<S: FnMut(Update)> PodSource<S> {
     fn record_cluster(&mut self, node_uid: Option<String>) -> bool {
         let cluster = ClusterIdentity { authorities: Some(*self.config.authorities.load_full()), node_uid };
         let is_other_cluster = cluster.differs_from(&self.cluster);
+        self.config.facts.send_modify(|facts| {
+            facts.authorities = cluster.authorities;
+            facts.epoch.0 += u64::from(is_other_cluster);
+        });
         self.cluster = cluster;
         if is_other_cluster {
             tracing::info!("the CA or the Node has changed, so this may be another cluster; listing again");
-            self.config.facts.send_modify(|facts| facts.identity_changes += 1);
+            let epoch = self.config.facts.borrow().epoch;
+            (self.sink)(Update::OtherCluster(epoch));
         }
         is_other_cluster
     }

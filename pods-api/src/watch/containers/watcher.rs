@@ -9,6 +9,7 @@ use pods_api_proto::podsapi::v1::container_event::Type;
 use pods_api_proto::podsapi::v1::{Container, ContainerEvent};
 use prost::Message as _;
 
+use crate::net::transport::WorkBudget;
 use crate::pod::Selector;
 use crate::util::lock;
 use crate::watch::event_queue::{EventQueue, QueuedEvent, QueuedWatch};
@@ -116,7 +117,10 @@ impl ContainerWatcher {
 impl QueuedWatch for ContainerWatcher {
     type Message = ContainerEvent;
 
-    fn fill(&mut self) {
+    fn fill(&mut self, _: &mut WorkBudget) -> bool {
+        if self.queue.is_lagged() {
+            return true;
+        }
         let waiting_before = self.queue.len();
         if let LogPosition::BeforeStart = self.position {
             self.enqueue_start();
@@ -133,6 +137,7 @@ impl QueuedWatch for ContainerWatcher {
         if self.queue.is_lagged() {
             self.position = LogPosition::Lagged;
         }
+        true
     }
 
     fn next_event(&mut self) -> Result<Option<Arc<ContainerEvent>>, EndReason> {

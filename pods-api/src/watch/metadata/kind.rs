@@ -14,9 +14,17 @@ use super::selected_pods::SelectedPods;
 use super::told_pods::ToldPods;
 use super::watcher::WaitingEvent;
 use super::{MetadataHub, MetadataRequest, status};
+use crate::net::transport::WorkBudget;
+use crate::objects::pod_namespaces::Verdicts;
 use crate::objects::{CachedObjects, ClusterObject, ObjectKind};
 use crate::pod::{PodUid, Revision};
 use crate::watch::event_queue::EventQueue;
+
+/// What looking at one pod or one name costs, in the unit of [`WorkBudget`].
+pub(super) const ITEM_COST: usize = 4 * 1024;
+
+/// What comparing two states of an object costs for each of their bytes.
+const BYTE_COST: usize = 8;
 
 /// The part of a watch that is about one kind.
 #[derive(Debug)]
@@ -39,7 +47,7 @@ pub(super) struct KindWatch {
 /// The client has all changes up to here.
 #[derive(Debug, Clone, Copy)]
 struct HistoryPosition {
-    replacements: u64,
+    lists: u64,
     version: Revision,
 }
 
@@ -84,10 +92,23 @@ impl KindWatch {
             + self.told.as_ref().map_or(0, ToldPods::len)
     }
 
+    /// How many logged pods the watch has yet to look at.
+    pub(super) fn unread(&self, hub: &MetadataHub) -> usize {
+        self.pods.as_ref().map_or(0, |pods| pods.unread(&hub.pods))
+            + self.told.as_ref().map_or(0, |told| told.unread(&hub.decided))
+    }
+
     /// Queues what has changed since the last call: first the objects, then the namespaces of the pods, and
-    /// then the status.
-    pub(super) fn fill(&mut self, hub: &MetadataHub, queue: &mut EventQueue<WaitingEvent>) {
-        let touched = self.pods.as_mut().map(|pods| pods.update(&hub.snapshots)).unwrap_or_default();
+    /// then the status. Reads at most `limit` pods from each log.
+    pub(super) fn fill(
+        &mut self,
+        hub: &MetadataHub,
+        limit: usize,
+        queue: &mut EventQueue<WaitingEvent>,
+        budget: &mut WorkBudget,
+    ) {
+        let touched = self.pods.as_mut().map(|pods| pods.update(&hub.snapshots, limit)).unwrap_or_default();
+        let decided = self.told.as_mut().map(|told| told.take_decided(limit)).unwrap_or_default();
         let is_synced = self.is_synced();
         let has_pods = self.told.is_some();
         let Some(cache) = &mut self.cache else {
@@ -96,59 +117,65 @@ impl KindWatch {
             }
             return;
         };
-        let mut pods_to_compare = BTreeSet::new();
-        if let Some(told) = &mut self.told {
-            pods_to_compare.extend(touched.iter().map(|(pod, _)| pod.clone()));
-            told.read_decided(&mut pods_to_compare);
-        }
-        let has_changed_pods = !touched.is_empty() || !pods_to_compare.is_empty();
+        let has_changed_pods = !touched.is_empty() || !decided.is_empty();
         if is_synced && !has_changed_pods && !cache.has_changed().unwrap_or_default() {
             return;
         }
+
         let cached = cache.borrow_and_update();
-        if !is_synced && cached.start_deadline().is_some() {
+        let verdicts = if has_pods { hub.verdicts() } else { None };
+        let verdicts = verdicts.as_deref();
+        // The first sync has the saved verdicts, and those that the first list has brought.
+        let lacks_verdicts = verdicts.is_some_and(|verdicts| !verdicts.include_list_of(&cached));
+        if !is_synced && (cached.start_deadline().is_some() || lacks_verdicts) {
             return;
         }
-
-        let mut status = KindStatus { has_pods, ..status::of(&cached, self.has_details) };
+        let has_verdicts = verdicts.is_some_and(Verdicts::has_namespaces);
+        let mut status = KindStatus { has_pods, ..status::of(&cached, has_verdicts, self.has_details) };
         let is_known = status::is_known(&status);
         let position = self.position.take().filter(|_| is_known);
+
+        // Find the names whose objects may differ from those of the client.
         let last_node = if self.has_deleted_node { hub.last_node(&cached) } else { None };
-        let mut to_compare: BTreeSet<Box<str>> =
-            touched.iter().map(|(_, name)| name.as_str().into()).collect();
-        to_compare.extend(last_node.iter().map(|node| node.name.clone()));
+        let decided_names = decided.iter().filter_map(|pod| self.pods.as_ref()?.namespace_of(pod));
+        let pod_names = touched.iter().map(|(_, name)| name).chain(decided_names);
+        let mut names: BTreeSet<Box<str>> = pod_names.map(|name| name.as_str().into()).collect();
+        names.extend(last_node.iter().map(|node| node.name.clone()));
         let is_replayed =
-            position.is_some_and(|position| self.client.replay(&cached, position, &mut to_compare, queue));
+            position.is_some_and(|position| self.client.replay(&cached, position, &mut names, queue, budget));
         if !is_replayed {
-            to_compare.extend(self.client.objects.keys().cloned());
+            names.extend(self.client.objects.keys().cloned());
             match &self.pods {
-                Some(pods) => to_compare.extend(pods.namespaces().map(Box::from)),
-                None => to_compare.extend(cached.objects.keys().cloned()),
+                Some(pods) => names.extend(pods.namespaces().map(Box::from)),
+                None => names.extend(cached.objects.keys().cloned()),
             }
         }
 
         let snapshot = hub.snapshots.load();
-        for name in to_compare {
+        for name in names {
             let is_visible = is_known && self.pods.as_ref().is_none_or(|pods| pods.has_namespace(&name));
-            let object = cached.get_or_deleted(&name, &snapshot).or(last_node.as_ref());
-            self.client.set_object(&name, object.filter(|_| is_visible), queue);
+            let object = || match verdicts {
+                Some(verdicts) => verdicts.get_or_deleted(&cached, &name, &snapshot),
+                None => cached.get_or_deleted(&name, &snapshot).or(last_node.as_ref()),
+            };
+            self.client.set_object(&name, is_visible.then(object).flatten(), queue, budget);
         }
 
-        if let (Some(told), Some(pods)) = (&mut self.told, &self.pods) {
-            let namespaces = hub.pod_namespaces(&cached);
-            told.read_decided(&mut pods_to_compare);
+        if let (Some(told), Some(pods), Some(verdicts)) = (&mut self.told, &self.pods, verdicts) {
+            let mut uids: BTreeSet<PodUid> = touched.into_iter().map(|(pod, _)| pod).chain(decided).collect();
             if position.is_none() {
-                pods_to_compare.extend(pods.uids().chain(told.pods()).cloned());
+                uids.extend(pods.uids().chain(told.pods()).cloned());
             }
-            let verdict = |pod: &PodUid| namespaces.verdict(pod).filter(|_| is_known && pods.contains(pod));
-            told.tell(pods_to_compare.iter().map(|pod| (pod.clone(), verdict(pod))), queue);
+            budget.spend(uids.len() * ITEM_COST);
+            told.tell(uids, verdicts, |pod| is_known && pods.namespace_of(pod).is_some(), queue);
         }
 
         if is_known {
-            self.position =
-                Some(HistoryPosition { replacements: cached.replacements, version: cached.version });
+            self.position = Some(HistoryPosition { lists: cached.lists, version: cached.version });
+            let cluster =
+                if cached.exist() { cached.cluster_uid() } else { verdicts.and_then(Verdicts::cluster_uid) };
             if self.client.kind == ObjectKind::Namespace {
-                status.cluster_uid = cached.cluster_uid().unwrap_or_default();
+                status.cluster_uid = cluster.map(ToString::to_string).unwrap_or_default();
             }
         }
         self.client.set_status(status, queue);
@@ -164,17 +191,21 @@ impl ClientState {
         position: HistoryPosition,
         to_compare: &mut BTreeSet<Box<str>>,
         queue: &mut EventQueue<WaitingEvent>,
+        budget: &mut WorkBudget,
     ) -> bool {
-        if position.replacements != cached.replacements {
+        if position.lists != cached.lists {
             return false;
         }
         let Ok(changes) = cached.changes_after(position.version) else { return false };
         for change in changes {
             let name = &change.after.name;
-            if !change.is_deleted && self.objects.contains_key(name) {
-                self.set_object(name, Some(&change.after), queue);
-            } else {
-                to_compare.insert(name.clone());
+            match self.objects.get(name) {
+                // The client has this state or a later one from a read, which has overtaken the watch.
+                Some(known) if known.version >= change.after.version => {}
+                Some(_) if !change.is_deleted => self.set_object(name, Some(&change.after), queue, budget),
+                _ => {
+                    to_compare.insert(name.clone());
+                }
             }
         }
         true
@@ -186,7 +217,9 @@ impl ClientState {
         name: &str,
         new: Option<&Arc<ClusterObject>>,
         queue: &mut EventQueue<WaitingEvent>,
+        budget: &mut WorkBudget,
     ) {
+        budget.spend(ITEM_COST);
         let Some(new) = new else {
             if let Some(old) = self.objects.remove(name) {
                 queue.push(WaitingEvent::Removed(self.kind, old));
@@ -194,10 +227,12 @@ impl ClientState {
             return;
         };
         let old = self.objects.insert(name.into(), new.clone());
+        if old.as_ref().is_some_and(|old| Arc::ptr_eq(old, new)) {
+            return;
+        }
+        budget.spend(new.metadata.len() * BYTE_COST);
         // Most changes of a Node are heartbeats, which change nothing that is sent.
-        let is_unchanged =
-            old.is_some_and(|old| Arc::ptr_eq(&old, new) || old.to_message() == new.to_message());
-        if !is_unchanged {
+        if old.is_none_or(|old| old.to_message() != new.to_message()) {
             queue.push(WaitingEvent::Updated(self.kind, new.clone()));
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use super::take_pods;
 use crate::pod::{ArcCell, Namespace, PodUid, Record, Selector, Snapshot};
 use crate::watch::log::{Log, LogReader};
 
@@ -35,12 +36,16 @@ impl SelectedPods {
         selected
     }
 
-    /// Looks again at each pod that the store has logged. Returns those that are selected, or were so, with
-    /// their namespaces.
-    pub(super) fn update(&mut self, snapshots: &ArcCell<Snapshot>) -> Vec<(PodUid, Namespace)> {
+    /// How many entries of the store's log are unread.
+    pub(super) fn unread(&self, log: &Log<PodUid>) -> usize {
+        log.appended().saturating_sub(self.changed.position()) as usize
+    }
+
+    /// Looks again at up to `limit` pods that the store has logged. Returns those that are selected, or were
+    /// so, with their namespaces.
+    pub(super) fn update(&mut self, snapshots: &ArcCell<Snapshot>, limit: usize) -> Vec<(PodUid, Namespace)> {
         let mut touched = Vec::new();
-        while let Some(uid) = self.changed.peek().cloned() {
-            self.changed.advance();
+        for uid in take_pods(&mut self.changed, limit) {
             touched.extend(self.remove(&uid).map(|namespace| (uid.clone(), namespace)));
             // The store logs a pod after it has published it, so load the snapshot only now.
             if let Some(pod) = snapshots.load().get_or_deleted(uid.as_str())
@@ -56,8 +61,9 @@ impl SelectedPods {
         self.pods.len()
     }
 
-    pub(super) fn contains(&self, uid: &PodUid) -> bool {
-        self.pods.contains_key(uid)
+    /// `None` if the pod is not selected.
+    pub(super) fn namespace_of(&self, uid: &PodUid) -> Option<&Namespace> {
+        self.pods.get(uid)
     }
 
     pub(super) fn uids(&self) -> impl Iterator<Item = &PodUid> {

@@ -12,10 +12,10 @@ const STALLED: &str = "the API server cannot read its database, etcd, so it send
 const HIDDEN_CAUSE: &str =
     "this server cannot follow the API server; `pods-api doctor` shows the cause to root";
 
-/// Returns the status of the cached objects, without the cluster's UID. `has_details` is whether the reason
-/// may have the error of an attempt.
-pub(super) fn of(cached: &CachedObjects, has_details: bool) -> KindStatus {
-    let not_current = if cached.exist() { State::Outdated } else { State::NeverListed };
+/// Returns the status of the cached objects, without the cluster's UID. `has_verdicts` is whether pods have
+/// namespaces that the cache may lack. `has_details` is whether the reason may have the error of an attempt.
+pub(super) fn of(cached: &CachedObjects, has_verdicts: bool, has_details: bool) -> KindStatus {
+    let not_current = if cached.exist() || has_verdicts { State::Outdated } else { State::NeverListed };
     let reason = match &cached.state {
         ObjectsState::Current if cached.is_stalled => return status(State::Outdated, STALLED),
         ObjectsState::Current => return status(State::Current, ""),

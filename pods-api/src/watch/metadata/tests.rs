@@ -1,6 +1,8 @@
 //! Watches of metadata with a real store and real caches, to which the tests give the events of the API server.
 
+mod model;
 mod pods;
+mod reads;
 
 use std::task::Waker;
 
@@ -8,14 +10,19 @@ use pods_api_proto::podsapi::v1::MetadataEvent;
 use pods_api_proto::podsapi::v1::kind_status::State;
 use pods_api_proto::podsapi::v1::metadata_event::Type;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::time::advance;
 
 use super::*;
+use crate::access::{PeerKey, Resource, Shares};
 use crate::apiserver::{Event, ResourceVersion};
+use crate::net::transport::WorkBudget;
+use crate::objects::pod_namespaces::Decider;
 use crate::objects::{ClusterObject, FollowProblem, ObjectsByName, decode};
 use crate::pod::testing::PodSketch;
 use crate::pod::{
-    ArcCell, ByteMeter, ClusterFacts, Now, PodFeed, Selector, SourceId, StoreConfig, StoreWriter, Update,
+    ArcCell, ByteMeter, ClusterEpoch, ClusterFacts, Now, PodFeed, Selector, SourceId, StoreConfig,
+    StoreWriter, Update,
 };
 use crate::watch::{EndReason, Hub, Publisher, QueuedWatch as _, WatchOptions};
 use ObjectKind::{Namespace, Node};
@@ -27,21 +34,39 @@ struct Server {
     writer: StoreWriter<Publisher>,
     snapshots: Arc<ArcCell<Snapshot>>,
     objects: Arc<ClusterObjects>,
-    facts: watch::Sender<ClusterFacts>,
+    decider: Decider,
+    /// The decider's reader of the store's log.
+    logged: LogReader<PodUid>,
+    /// The epoch of the open watch of pods.
+    watched: Option<ClusterEpoch>,
     now: Now,
     version: u64,
 }
 
 impl Server {
     fn new() -> Self {
+        Self::with_state(None)
+    }
+
+    fn with_state(directory: Option<&std::path::Path>) -> Self {
         let snapshots = Arc::<ArcCell<Snapshot>>::default();
         let (hub, publisher) = Hub::new(snapshots.clone(), ByteMeter::default(), usize::MAX);
-        let config = StoreConfig { tombstones_kept_for: TOMBSTONES, ..StoreConfig::default() };
+        let config =
+            StoreConfig { tombstones_kept_for: TOMBSTONES, required: Vec::new(), ..StoreConfig::default() };
         let writer = StoreWriter::new(snapshots.clone(), ByteMeter::default(), &config, publisher);
-        let objects = Arc::new(ClusterObjects::new(None));
-        let facts = watch::Sender::default();
-        hub.metadata().set_source(objects.clone(), "n1".into(), facts.subscribe());
-        Self { hub, writer, snapshots, objects, facts, now: Now::read(), version: 0 }
+        let objects = Arc::new(ClusterObjects::new(directory));
+        hub.metadata().set_source(objects.clone(), "n1".into());
+        Self {
+            logged: hub.metadata().pods.reader(),
+            hub,
+            writer,
+            snapshots,
+            objects,
+            decider: Decider::default(),
+            watched: Some(ClusterEpoch::default()),
+            now: Now::read(),
+            version: 0,
+        }
     }
 
     /// Has the pod `web` in `shop`, and the namespaces `kube-system`, `shop` and `bank`.
@@ -132,9 +157,18 @@ fn describe(event: &MetadataEvent) -> String {
     }
 }
 
+/// Gives the watch as many turns as it needs.
+fn fill(watch: &mut MetadataWatcher) {
+    while !watch.fill(&mut WorkBudget::default()) {}
+}
+
+fn messages(watch: &mut MetadataWatcher) -> Vec<Arc<MetadataEvent>> {
+    fill(watch);
+    std::iter::from_fn(|| watch.next_event().unwrap()).collect()
+}
+
 fn events(watch: &mut MetadataWatcher) -> Vec<String> {
-    watch.fill();
-    std::iter::from_fn(|| watch.next_event().unwrap()).map(|event| describe(&event)).collect()
+    messages(watch).iter().map(|event| describe(event)).collect()
 }
 
 #[test]
@@ -273,7 +307,7 @@ fn objects_stay_in_an_outage_and_go_with_the_permission() {
         server.objects.get(Namespace).fail(FollowProblem { reason: reason.into(), is_forbidden });
     };
     fail("https://10.0.0.1 rejects /etc/token", false);
-    watch.fill();
+    fill(&mut watch);
     let status = watch.next_event().unwrap().unwrap().status.clone().unwrap();
     assert_eq!((status.state(), &*status.cluster_uid), (State::Outdated, "kube-system1"));
     assert!(!status.reason.contains("10.0.0.1"), "a restricted caller gets no details: {status:?}");
@@ -303,8 +337,8 @@ fn slow_watch_ends_unless_it_coalesces() {
     });
     for team in 0..6 {
         server.change(Namespace, &object("shop", "1", &team.to_string()));
-        ending.fill();
-        coalescing.fill();
+        fill(&mut ending);
+        fill(&mut coalescing);
     }
     assert_eq!(ending.next_event(), Err(EndReason::Lagged));
     assert_eq!(events(&mut coalescing), ["shop1 5"]);
@@ -325,4 +359,38 @@ async fn kind_counts_as_wanted_only_for_a_while_after_its_last_watch() {
 
     server.put_pod("db", "shop", "db");
     assert_eq!(server.hub.metadata().pods.appended(), 0, "the store logs nothing without a watch");
+}
+
+#[test]
+fn many_pods_take_several_turns_and_count_as_one_burst() {
+    let mut server = Server::with_namespaces();
+    let mut watch = server.synced_watch(&WatchOptions { queue_capacity: 4, ..WatchOptions::default() });
+    for number in 0..100 {
+        server.change(Namespace, &object(&format!("team-{number}"), "", "red"));
+        server.put_pod(&number.to_string(), &format!("team-{number}"), "web");
+    }
+    let mut budget = WorkBudget::default();
+    assert!(!watch.fill(&mut budget));
+    assert_eq!(events(&mut watch).len(), 100);
+}
+
+#[test]
+fn watches_that_read_at_once_stay_within_the_share_of_their_caller() {
+    let mut server = Server::with_namespaces();
+    let shares = Shares::default();
+    let options_of =
+        |user| WatchOptions { share: shares.of(&PeerKey::User(user)), ..WatchOptions::default() };
+    let mut neighbour = server.synced_watch(&options_of(1));
+    let mut crowd: Vec<_> = (0..200).map(|_| server.synced_watch(&options_of(2))).collect();
+    let share = shares.common_limit(Resource::Bytes).share();
+
+    for number in 0..share / 128 / 100 {
+        server.put_pod(&number.to_string(), "shop", "web");
+        crowd.retain_mut(|watch| {
+            fill(watch);
+            watch.next_event().is_ok()
+        });
+    }
+    assert!((1..=100).contains(&crowd.len()), "{} watches", crowd.len());
+    assert_eq!(events(&mut neighbour), [""; 0]);
 }

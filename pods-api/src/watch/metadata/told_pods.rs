@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::membership::Verdict;
-use super::watcher::{PodsEvent, WaitingEvent};
+use super::take_pods;
+use super::watcher::{PodsEvent, PodsNews, WaitingEvent};
+use crate::objects::pod_namespaces::{Verdict, Verdicts};
 use crate::pod::PodUid;
 use crate::watch::event_queue::EventQueue;
 use crate::watch::log::{Log, LogReader};
@@ -15,14 +16,15 @@ use crate::watch::log::{Log, LogReader};
 pub(super) struct ToldPods {
     /// The pods that have another verdict.
     decided: LogReader<PodUid>,
-    /// [`Verdict::uid`] of each pod.
-    told: HashMap<PodUid, Option<Arc<str>>>,
+    told: HashMap<PodUid, Verdict>,
     last_event: u64,
 }
 
 impl ToldPods {
-    pub(super) fn new(decided: &Log<PodUid>) -> Self {
-        Self { decided: decided.reader(), told: HashMap::new(), last_event: 0 }
+    pub(super) fn new(log: &Log<PodUid>) -> Self {
+        let mut decided = log.reader();
+        decided.seek(log.appended());
+        Self { decided, told: HashMap::new(), last_event: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -33,39 +35,45 @@ impl ToldPods {
         self.told.keys()
     }
 
-    /// Adds the pods that have got another verdict since the last call.
-    pub(super) fn read_decided(&mut self, pods: &mut BTreeSet<PodUid>) {
-        while let Some(pod) = self.decided.peek().cloned() {
-            self.decided.advance();
-            pods.insert(pod);
-        }
+    /// How many entries of the log of verdicts are unread.
+    pub(super) fn unread(&self, log: &Log<PodUid>) -> usize {
+        log.appended().saturating_sub(self.decided.position()) as usize
     }
 
-    /// Queues the verdicts that the client lacks, in one event for each namespace. `None` means that it should
-    /// have none.
+    /// Returns up to `limit` pods that have got another verdict. Load the verdicts afterwards.
+    pub(super) fn take_decided(&mut self, limit: usize) -> Vec<PodUid> {
+        take_pods(&mut self.decided, limit)
+    }
+
+    /// Queues the verdicts of these pods that the client lacks, in one event for each namespace. The client
+    /// should have none of a pod that is not visible.
     pub(super) fn tell(
         &mut self,
-        verdicts: impl Iterator<Item = (PodUid, Option<Verdict>)>,
+        pods: BTreeSet<PodUid>,
+        verdicts: &Verdicts,
+        is_visible: impl Fn(&PodUid) -> bool,
         queue: &mut EventQueue<WaitingEvent>,
     ) {
-        let mut groups = BTreeMap::new();
-        for (pod, verdict) in verdicts {
-            let new = verdict.as_ref().map(Verdict::uid);
-            let old = match &new {
-                Some(uid) => self.told.insert(pod.clone(), uid.clone()),
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for pod in pods {
+            let new = verdicts.of(&pod).filter(|_| is_visible(&pod));
+            let old = match new {
+                Some(verdict) => self.told.insert(pod.clone(), verdict.clone()),
                 None => self.told.remove(&pod),
             };
-            if old != new {
-                let name = match &verdict {
-                    Some(Verdict::Namespace(namespace)) => Some(namespace.object.name.clone()),
-                    _ => None,
-                };
-                groups.entry((new, name)).or_insert_with(|| (verdict, Vec::new())).1.push(pod);
+            if old.as_ref() != new {
+                groups.entry(new).or_default().push(pod);
             }
         }
-        for (verdict, pods) in groups.into_values() {
+
+        for (verdict, pods) in groups {
+            let news = match verdict {
+                Some(Verdict::Namespace(uid)) => PodsNews::Namespace(verdicts.namespace(uid).cloned()),
+                Some(Verdict::Unknown) => PodsNews::Namespace(None),
+                None => PodsNews::Forgotten,
+            };
             self.last_event += 1;
-            queue.push(WaitingEvent::Pods(Arc::new(PodsEvent { number: self.last_event, verdict, pods })));
+            queue.push(WaitingEvent::Pods(Arc::new(PodsEvent { number: self.last_event, news, pods })));
         }
     }
 }

@@ -6,9 +6,9 @@ use std::task::Waker;
 use pods_api_proto::podsapi::v1::metadata_event::Type;
 use pods_api_proto::podsapi::v1::{self, KindStatus, MetadataEvent, ObjectMetadata};
 
-use super::kind::KindWatch;
-use super::membership::Verdict;
+use super::kind::{ITEM_COST, KindWatch};
 use super::selected_pods::SelectedPods;
+use crate::net::transport::WorkBudget;
 use crate::objects::{ClusterObject, ObjectCache, ObjectKind};
 use crate::pod::PodUid;
 use crate::watch::event_queue::{EventQueue, QueuedEvent, QueuedWatch};
@@ -37,6 +37,9 @@ pub(crate) struct MetadataWatcher {
     watches: Vec<KindWatch>,
     queue: EventQueue<WaitingEvent>,
     is_marker_queued: bool,
+    /// How many of the unread pods were logged before the client last had all events. Their events count as one
+    /// burst, although they take several turns.
+    burst_pods: usize,
     waker: WakerId,
 }
 
@@ -55,9 +58,15 @@ pub(super) enum WaitingEvent {
 pub(super) struct PodsEvent {
     /// Counts these events in one watch.
     pub(super) number: u64,
-    /// `None` if the pods are forgotten.
-    pub(super) verdict: Option<Verdict>,
+    pub(super) news: PodsNews,
     pub(super) pods: Vec<PodUid>,
+}
+
+#[derive(Debug)]
+pub(super) enum PodsNews {
+    /// `None` if their namespace is not known.
+    Namespace(Option<Arc<ClusterObject>>),
+    Forgotten,
 }
 
 /// A newer event makes an older one with the same key needless.
@@ -95,31 +104,52 @@ impl MetadataWatcher {
             };
             watches.push(KindWatch::new(kind, cache, pods, &request, &hub.metadata));
         }
-        Ok(Self { hub, kinds: request.kinds, watches, queue, is_marker_queued: false, waker })
+        Ok(Self { hub, kinds: request.kinds, watches, queue, is_marker_queued: false, burst_pods: 0, waker })
+    }
+
+    fn unread_pods(&self) -> usize {
+        self.watches.iter().map(|watch| watch.unread(&self.hub.metadata)).sum()
     }
 }
 
 impl QueuedWatch for MetadataWatcher {
     type Message = MetadataEvent;
 
-    fn fill(&mut self) {
+    fn fill(&mut self, budget: &mut WorkBudget) -> bool {
         if self.queue.is_lagged() {
-            return;
+            return true;
         }
-        let waiting_before = self.queue.len();
+        let unread_before = self.unread_pods();
+        if self.queue.len() == 0 {
+            self.burst_pods = unread_before;
+        }
+        let waiting_before = if self.burst_pods > 0 { 0 } else { self.queue.len() };
+
+        // A pod costs up to three items: its entry, its name and its verdict. There are two logs, and half of the
+        // budget is left for sending.
+        let limit = (budget.left() / (12 * ITEM_COST)).max(1);
         for watch in &mut self.watches {
-            watch.fill(&self.hub.metadata, &mut self.queue);
+            watch.fill(&self.hub.metadata, limit, &mut self.queue, budget);
         }
+        let read_pods = unread_before.min(2 * limit);
+        budget.spend(read_pods * ITEM_COST);
+        let unread = self.unread_pods();
+        self.burst_pods = self.burst_pods.saturating_sub(limit).min(unread);
+
         if !self.is_marker_queued && self.watches.iter().all(KindWatch::is_synced) {
             self.queue.push(WaitingEvent::Synced);
             self.is_marker_queued = true;
         }
 
-        self.queue.set_remembered_ids(self.watches.iter().map(KindWatch::remembered_ids).sum());
+        // The logs keep the unread pods for this watch.
+        let remembered: usize = self.watches.iter().map(KindWatch::remembered_ids).sum();
+        self.queue.set_remembered_ids(remembered + unread);
         self.queue.end_burst(waiting_before);
         if self.queue.is_lagged() {
             self.watches.clear();
+            self.queue.set_remembered_ids(0);
         }
+        unread == 0
     }
 
     fn next_event(&mut self) -> Result<Option<Arc<MetadataEvent>>, EndReason> {
@@ -158,12 +188,11 @@ impl WaitingEvent {
                 MetadataEvent { status: Some(status), ..message(Type::Status, kind) }
             }
             Self::Pods(event) => {
-                let (r#type, object) = match &event.verdict {
-                    Some(Verdict::Namespace(namespace)) => {
-                        (Type::PodNamespace, Some(namespace.object.to_message()))
+                let (r#type, object) = match &event.news {
+                    PodsNews::Namespace(namespace) => {
+                        (Type::PodNamespace, namespace.as_deref().map(ClusterObject::to_message))
                     }
-                    Some(Verdict::Unknown) => (Type::PodNamespace, None),
-                    None => (Type::PodForgotten, None),
+                    PodsNews::Forgotten => (Type::PodForgotten, None),
                 };
                 let pod_uids = event.pods.iter().map(PodUid::to_string).collect();
                 MetadataEvent { object, pod_uids, ..message(r#type, ObjectKind::Namespace) }
@@ -193,8 +222,8 @@ impl QueuedEvent for WaitingEvent {
             Self::Status(_, status) => status.reason.len(),
             Self::Pods(event) => {
                 let uids: usize = event.pods.iter().map(|pod| size_of::<PodUid>() + pod.as_str().len()).sum();
-                match &event.verdict {
-                    Some(Verdict::Namespace(namespace)) => uids + namespace.object.text_bytes(),
+                match &event.news {
+                    PodsNews::Namespace(Some(namespace)) => uids + namespace.text_bytes(),
                     _ => uids,
                 }
             }

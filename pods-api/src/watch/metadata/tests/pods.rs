@@ -1,15 +1,16 @@
-//! Watches that ask for the namespace of each pod.
-
-use pods_api_proto::k8s::io::api::core::v1::Pod;
-use prost::Message as _;
-use tokio::task::{JoinSet, yield_now};
+//! Watches that ask for the namespace of each pod. The tests play the task that makes the reads.
 
 use super::*;
+use crate::objects::ReadStart;
+use crate::objects::pod_namespaces::{Answer, Evidence, Read, SavedVerdicts};
+use crate::pod::SourcePod;
+use crate::testing::api_server::encoded;
+use crate::wire::format_rfc3339;
 
 const CURRENT: &str = "Namespace Current kube-system1";
 
 impl Server {
-    fn watch_pods(&self, options: &WatchOptions) -> MetadataWatcher {
+    pub(super) fn watch_pods(&self, options: &WatchOptions) -> MetadataWatcher {
         let request = MetadataRequest {
             kinds: vec![Namespace],
             has_pod_namespaces: true,
@@ -18,56 +19,144 @@ impl Server {
         self.hub.subscribe_to_metadata(options, request, Waker::noop()).unwrap()
     }
 
-    /// Opens a watch, and returns what it tells about pods.
-    fn told(&self) -> Vec<String> {
-        told(&mut self.watch_pods(&WatchOptions::default()))
-    }
-
-    /// Puts a pod into `shop`. It terminates if it has a grace period.
-    fn put_special_pod(&mut self, uid: &str, source: &str, grace_seconds: Option<i64>) {
-        let mut sent = PodSketch::new(uid).namespace("shop").source_pod();
-        let mut pod = Pod::decode(sent.pod).unwrap();
-        let metadata = pod.metadata.as_mut().unwrap();
-        metadata.annotations.insert("kubernetes.io/config.source".into(), source.into());
-        if grace_seconds.is_some() {
-            metadata.deletion_timestamp.get_or_insert_default().seconds = Some(1);
-            metadata.deletion_grace_period_seconds = grace_seconds;
-        }
-        sent.pod = pod.encode_to_vec().into();
-        let update = Update::Changes { source: SourceId::Manifest, pods: vec![sent], gone: Vec::new() };
+    pub(super) fn send(&mut self, update: Update) {
         self.writer.apply([update], self.now);
     }
 
-    fn make_shop_again(&mut self) {
-        self.delete_namespace(&object("shop", "1", "red"));
-        self.change(Namespace, &object("shop", "2", "blue"));
+    pub(super) fn list_pods(&mut self, pods: Vec<SourcePod>) {
+        self.send(Update::Set { source: SourceId::ApiServer, pods });
     }
 
-    fn interrupt_namespaces(&self) {
-        self.objects.get(Namespace).fail(FollowProblem { reason: "cut off".into(), is_forbidden: false });
+    pub(super) fn add(&mut self, pod: SourcePod) {
+        self.send(Update::Changes { source: SourceId::ApiServer, pods: vec![pod], gone: Vec::new() });
+    }
+
+    fn delete(&mut self, uid: &str) {
+        self.send(Update::Changes { source: SourceId::ApiServer, pods: Vec::new(), gone: vec![uid.into()] });
+    }
+
+    /// Updates the decider, calls it, and publishes its verdicts.
+    pub(super) fn with_decider<T>(&mut self, call: impl FnOnce(&mut Decider, Evidence<'_>) -> T) -> T {
+        let pods = take_pods(&mut self.logged, usize::MAX);
+        let cached = self.objects.get(Namespace).borrow();
+        let snapshot = self.snapshots.load_full();
+        let now = self.now.instant.into();
+        let evidence = Evidence { cached: &cached, pods: &snapshot, watched: self.watched, now };
+        self.decider.update(evidence, pods);
+        let result = call(&mut self.decider, evidence);
+        if let Some((verdicts, decided)) = self.decider.take_changes() {
+            self.objects.pod_namespaces.verdicts.store(Arc::new(verdicts));
+            self.hub.metadata().note_verdicts(decided);
+        }
+        result
+    }
+
+    pub(super) fn decide(&mut self) {
+        self.with_decider(|_, _| ());
+    }
+
+    /// Waits for longer than each pause, and starts a read.
+    pub(super) fn start_read(&mut self) -> Option<Read> {
+        self.now.instant += Duration::from_millis(300);
+        self.with_decider(Decider::start_read)
+    }
+
+    /// Returns whether the answer has counted.
+    pub(super) fn finish_read(&mut self, read: Read, answer: &Answer) -> bool {
+        self.with_decider(|decider, evidence| decider.finish_read(read, answer, evidence).is_ok())
+    }
+
+    pub(super) fn begin_list(&mut self) -> ReadStart {
+        self.now.instant += Duration::from_millis(1);
+        ReadStart::after(&self.snapshots.load(), self.now.instant.into())
+    }
+
+    pub(super) fn saved_verdicts(&self) -> SavedVerdicts {
+        SavedVerdicts::of(&self.objects.pod_namespaces.verdicts.load())
+    }
+
+    /// Has the pod `web`, which a consistent list has put into `shop1`, and a watch that knows this.
+    fn with_shop() -> (Self, MetadataWatcher) {
+        let mut server = Self::new();
+        server.list_pods(vec![pod("web", "shop", 10)]);
+        let mut watch = server.watch_pods(&WatchOptions::default());
+        server.list_consistently(&[shop(1, "red")]);
+        assert_eq!(events(&mut watch), [""; 0], "the sync waits for the verdicts of the list");
+        server.decide();
+        assert_eq!(events(&mut watch), ["shop1 red", "web in shop1", CURRENT, "Synced"]);
+        (server, watch)
+    }
+
+    fn list_consistently(&mut self, namespaces: &[Value]) {
+        let start = self.begin_list();
+        let system = object("kube-system", "1", "red");
+        let objects = namespaces.iter().chain([&system]).map(|it| self.with_next_version(it)).collect();
+        let list = Event::Listed(objects, ResourceVersion(self.version));
+        self.objects.get(Namespace).apply_after(Some(start), list, &self.snapshots.load());
+        self.apply(Namespace, Event::Watching);
+    }
+
+    /// An answer of the first cluster, with a state that the watch has not brought yet.
+    fn answer(&mut self, namespace: &Value) -> Answer {
+        Answer { namespace: Some(self.with_next_version(namespace)), cluster: Some("kube-system1".into()) }
+    }
+
+    fn read(&mut self, namespace: &Value) {
+        let read = self.start_read().unwrap();
+        let answer = self.answer(namespace);
+        assert!(self.finish_read(read, &answer));
+    }
+
+    /// Opens a watch, and returns what it tells about pods.
+    fn told(&mut self) -> Vec<String> {
+        let mut watch = self.watch_pods(&WatchOptions::default());
+        self.decide();
+        told(&mut watch)
     }
 }
 
-fn told(watch: &mut MetadataWatcher) -> Vec<String> {
+/// A pod of the API server that was created at this second.
+pub(super) fn pod(uid: &str, namespace: &str, created: i64) -> SourcePod {
+    pod_with(uid, namespace, "creationTimestamp", format_rfc3339(created).into())
+}
+
+fn static_pod(uid: &str) -> SourcePod {
+    pod_with(uid, "shop", "annotations", json!({"kubernetes.io/config.source": "file"}))
+}
+
+fn pod_with(uid: &str, namespace: &str, field: &str, value: Value) -> SourcePod {
+    let pod = json!({"metadata": {"name": uid, "namespace": namespace, "uid": uid, "labels": {"app": uid}, field: value}});
+    SourcePod::new(uid.into(), namespace.into(), uid.into(), &encoded(&pod))
+}
+
+/// The namespace `shop` for this tenant. The first was created at second 10, and the second at 20.
+fn shop(tenant: i64, team: &str) -> Value {
+    let mut shop = object("shop", &tenant.to_string(), team);
+    shop["metadata"]["creationTimestamp"] = format_rfc3339(10 * tenant).into();
+    shop
+}
+
+pub(super) fn told(watch: &mut MetadataWatcher) -> Vec<String> {
     events(watch).into_iter().filter(|event| event.contains(" in ") || event.starts_with("forget")).collect()
 }
 
 #[test]
 fn old_pod_keeps_its_namespace_also_in_a_later_watch() {
-    let mut server = Server::with_namespaces();
-    let mut watch = server.watch_pods(&WatchOptions::default());
-    assert_eq!(events(&mut watch), ["shop1 red", "web in shop1", CURRENT, "Synced"]);
-    server.change(Namespace, &object("shop", "1", "green"));
-    server.remove_pod("web");
+    let (mut server, mut watch) = Server::with_shop();
+    assert!(server.start_read().is_none(), "the list was the read");
+    server.change(Namespace, &shop(1, "green"));
+    server.delete("web");
     assert_eq!(events(&mut watch), ["shop1 green"]);
-    server.make_shop_again();
-    server.put_pod("new", "shop", "web");
-    assert_eq!(events(&mut watch), ["shop2 blue", "new in shop2"]);
+    server.delete_namespace(&shop(1, "green"));
+    server.change(Namespace, &shop(2, "blue"));
+    server.add(pod("new", "shop", 20));
+    assert_eq!(events(&mut watch), ["shop2 blue"]);
+    server.read(&shop(2, "blue"));
+    assert_eq!(events(&mut watch), ["new in shop2"]);
 
-    let mut later = server.watch_pods(&WatchOptions::default());
-    later.fill();
-    let old = std::iter::from_fn(|| later.next_event().unwrap()).find(|event| event.pod_uids == ["web"]);
-    assert_eq!(old.unwrap().object.as_ref().unwrap().labels["team"], "green");
+    let later = messages(&mut server.watch_pods(&WatchOptions::default()));
+    let old = later.iter().find(|event| event.pod_uids == ["web"]).unwrap();
+    assert_eq!(old.object.as_ref().unwrap().labels["team"], "green");
     assert_eq!(server.told(), ["web in shop1", "new in shop2"]);
     assert_eq!(
         events(&mut server.watch(&[Namespace])),
@@ -79,165 +168,163 @@ fn old_pod_keeps_its_namespace_also_in_a_later_watch() {
     assert_eq!(events(&mut watch), ["forget web"]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn namespaces_are_noted_while_no_watch_is_open() {
-    let mut server = Server::with_namespaces();
-    let hub = server.hub.clone();
-    let _relay = JoinSet::from_iter([async move { hub.metadata().relay().await }]);
+#[test]
+fn pod_that_comes_during_a_read_waits_for_the_next_one() {
+    let (mut server, mut watch) = Server::with_shop();
+    server.add(pod("first", "shop", 11));
+    let read = server.start_read().unwrap();
+    let answer = server.answer(&shop(1, "red"));
+    server.add(pod("second", "shop", 20));
+    assert!(server.start_read().is_none(), "a name has one read at a time");
+    server.finish_read(read, &answer);
+    assert_eq!(told(&mut watch), ["first in shop1"]);
+    server.read(&shop(2, "blue"));
+    assert_eq!(told(&mut watch), ["second in shop2"]);
+}
+
+#[test]
+fn later_namespace_and_empty_answer_are_final() {
+    let (mut server, mut watch) = Server::with_shop();
+    server.add(pod("late", "shop", 19));
+    server.read(&shop(2, "blue"));
+    server.add(pod("orphan", "bank", 19));
+    let read = server.start_read().unwrap();
+    server.finish_read(read, &Answer { namespace: None, cluster: Some("kube-system1".into()) });
+    assert_eq!(told(&mut watch), ["late orphan in ?"]);
+
+    server.list_consistently(&[shop(1, "red"), object("bank", "1", "red")]);
+    assert!(server.start_read().is_none());
+    assert_eq!(told(&mut watch), [""; 0]);
+}
+
+#[test]
+fn list_from_a_cache_proves_nothing() {
+    let mut server = Server::new();
+    server.list_pods(vec![pod("web", "shop", 25)]);
+    let mut watch = server.watch_pods(&WatchOptions::default());
+    server.list(Namespace, &[object("kube-system", "1", "red"), shop(1, "red")]);
+    server.decide();
+    assert_eq!(events(&mut watch), ["shop1 red", CURRENT, "Synced"]);
+    server.read(&shop(2, "blue"));
+    assert_eq!(events(&mut watch), ["shop2 blue", "web in shop2"]);
+}
+
+#[test]
+fn late_watch_does_not_replace_what_a_read_has_returned() {
+    let (mut server, mut watch) = Server::with_shop();
+    let late = [shop(1, "green"), shop(1, "green"), shop(2, "white")].map(|it| server.with_next_version(&it));
+    server.add(pod("new", "shop", 20));
+    let read = server.start_read().unwrap();
+    let answer = server.answer(&shop(2, "blue"));
+    server.finish_read(read, &answer);
+    assert_eq!(events(&mut watch), ["shop2 blue", "new in shop2"]);
+
+    let [changed, deleted, added] = late;
+    let read = answer.namespace.unwrap();
+    for event in
+        [Event::Changed(changed), Event::Deleted(deleted), Event::Changed(added), Event::Changed(read)]
+    {
+        server.apply(Namespace, event);
+        server.decide();
+        assert_eq!(events(&mut watch), [""; 0]);
+        assert_eq!(events(&mut server.watch_pods(&WatchOptions::default()))[0], "shop2 blue");
+    }
+    server.change(Namespace, &shop(2, "black"));
+    assert_eq!(events(&mut watch), ["shop2 black"]);
+}
+
+#[test]
+fn list_after_a_restore_of_etcd_replaces_labels_with_a_higher_version() {
+    let (mut server, mut watch) = Server::with_shop();
+    server.version = 100;
+    server.add(pod("new", "shop", 11));
+    server.read(&shop(1, "green"));
+    events(&mut watch);
+    server.version = 5;
+    server.list_consistently(&[shop(1, "red")]);
+    assert_eq!(events(&mut watch), ["shop1 red"]);
+}
+
+#[test]
+fn static_pod_follows_the_watch_until_it_is_deleted() {
+    let (mut server, mut watch) = Server::with_shop();
+    let pods = vec![static_pod("deleted"), static_pod("running")];
+    server.send(Update::Set { source: SourceId::Manifest, pods });
+    assert!(server.start_read().is_none());
+    assert_eq!(told(&mut watch), ["deleted running in shop1"]);
+
+    server.remove_pod("deleted");
+    server.delete_namespace(&shop(1, "red"));
+    server.decide();
+    assert_eq!(told(&mut watch), [""; 0]);
+    server.change(Namespace, &shop(2, "blue"));
+    server.decide();
+    assert_eq!(told(&mut watch), ["running in shop2"]);
+}
+
+#[test]
+fn saved_pod_that_has_gone_is_a_deleted_pod_with_only_its_saved_verdict() {
+    let (first, _) = Server::with_shop();
+    let mut server = Server::new();
+    server.send(Update::Shown(vec![pod("web", "shop", 10), pod("undecided", "shop", 10)]));
+    server.list_pods(Vec::new());
+    let snapshot = server.snapshots.load_full();
+    assert_eq!((snapshot.len(), snapshot.tombstones().len()), (0, 2));
+
+    server.decider.restore(first.saved_verdicts());
+    server.objects.get(Namespace).start(&"n1".into());
+    server.list_consistently(&[shop(1, "red")]);
     assert_eq!(server.told(), ["web in shop1"]);
-    server.put_pod("job", "shop", "job");
-    for pod in ["job", "web"] {
-        server.remove_pod(pod);
-    }
-    yield_now().await;
-    server.make_shop_again();
-    yield_now().await;
-    assert_eq!(server.told(), ["job web in shop1"]);
+    assert!(server.start_read().is_none());
 }
 
 #[test]
-fn pod_that_was_deleted_before_the_first_watch_has_no_namespace() {
-    let mut server = Server::with_namespaces();
-    server.put_special_pod("forced", "api", Some(0));
-    server.remove_pod("web");
-    server.make_shop_again();
-    server.put_special_pod("ending", "api", Some(30));
-    assert_eq!(server.told(), ["forced web in ?", "ending in shop2"]);
-}
-
-#[test]
-fn only_a_static_pod_moves_to_the_next_namespace() {
-    let mut server = Server::with_namespaces();
-    server.put_special_pod("static", "file", None);
-    server.put_pod("forced", "shop", "web");
-    let mut watch = server.watch_pods(&WatchOptions::default());
-    assert_eq!(told(&mut watch), ["forced static web in shop1"]);
-    server.put_special_pod("forced", "api", Some(0));
-    server.delete_namespace(&object("shop", "1", "red"));
-    assert_eq!(told(&mut watch), [""; 0]);
-    server.change(Namespace, &object("shop", "2", "blue"));
-    assert_eq!(told(&mut watch), ["web in ?", "static in shop2"], "an active pod can be of either");
-}
-
-#[test]
-fn pod_that_comes_to_a_terminating_namespace_waits_for_the_next_change() {
-    let mut server = Server::with_namespaces();
-    server.remove_pod("web");
-    let mut watch = server.watch_pods(&WatchOptions::default());
-    told(&mut watch);
-    let mut terminating = object("shop", "1", "red");
-    terminating["metadata"]["deletionTimestamp"] = "2027-01-01T00:00:00Z".into();
-    server.change(Namespace, &terminating);
-    for pod in ["old", "new"] {
-        server.put_special_pod(pod, "api", None);
-    }
-    assert_eq!(told(&mut watch), [""; 0]);
-    server.put_special_pod("old", "api", Some(30));
-    assert_eq!(told(&mut watch), ["old in shop1"]);
-    server.make_shop_again();
-    assert_eq!(told(&mut watch), ["new in shop2"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn pods_that_come_before_the_news_of_their_namespaces_wait_for_them() {
-    let mut server = Server::with_namespaces();
-    let mut watch = server.watch_pods(&WatchOptions::default());
-    told(&mut watch);
-    server.interrupt_namespaces();
-    told(&mut watch);
-    for (pod, namespace) in [("new", "shop"), ("brief", "shop"), ("teller", "bank")] {
-        server.put_pod(pod, namespace, "web");
-    }
-    for pod in ["web", "brief", "teller"] {
-        server.remove_pod(pod);
-    }
-    server.apply(Namespace, Event::Watching);
-    assert_eq!(told(&mut watch), [""; 0]);
-    server.make_shop_again();
-    assert_eq!(told(&mut watch), [""; 0]);
-    advance(Duration::from_secs(1)).await;
-    assert_eq!(server.told(), ["brief in ?", "teller in bank1", "web in shop1", "new in shop2"]);
-    assert_eq!(told(&mut watch), ["brief in ?", "teller in bank1", "new in shop2"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn old_pods_whose_news_come_late_never_get_the_new_namespace() {
-    let mut server = Server::with_namespaces();
-    let hub = server.hub.clone();
-    let _relay = JoinSet::from_iter([async move { hub.metadata().relay().await }]);
-    let mut watch = server.watch_pods(&WatchOptions::default());
-    told(&mut watch);
-    server.facts.send_modify(|facts| facts.feed = PodFeed::Failed);
-    server.make_shop_again();
-    yield_now().await;
-    server.facts.send_modify(|facts| facts.feed = PodFeed::Current);
-    server.put_pod("brief", "shop", "web");
-    yield_now().await;
-    for pod in ["brief", "web"] {
-        server.remove_pod(pod);
-    }
-    server.put_pod("new", "shop", "web");
-    assert_eq!(told(&mut watch), [""; 0]);
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(told(&mut watch), ["brief in ?", "new in shop2"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn restored_pod_has_the_restored_namespace_until_a_list_has_another() {
+fn pod_that_the_first_list_lacks_gets_a_read_once_the_api_server_reports_it() {
     let mut server = Server::new();
-    server.put_pod("web", "shop", "web");
-    server.put_pod("teller", "bank", "web");
-    server.facts.send_modify(|facts| facts.has_only_saved_pods = true);
-    // A cache that has objects without a list is like one that has restored them.
-    server.objects.get(Namespace).start(&"n1".into());
-    for name in ["shop", "bank"] {
-        server.change(Namespace, &object(name, "1", "red"));
-    }
-    server.interrupt_namespaces();
-    let mut watch = server.watch_pods(&WatchOptions::default());
-    assert_eq!(told(&mut watch), ["teller in bank1", "web in shop1"]);
-
-    server.list(Namespace, &[object("shop", "2", "blue"), object("bank", "1", "red")]);
-    assert_eq!(told(&mut watch), ["forget web"]);
-    server.facts.send_modify(|facts| facts.has_only_saved_pods = false);
-    server.remove_pod("web");
-    told(&mut watch);
-    advance(Duration::from_secs(1)).await;
-    assert_eq!(server.told(), ["web in ?", "teller in bank1"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn current_pod_does_not_get_a_restored_namespace() {
-    let mut server = Server::new();
-    server.put_pod("web", "shop", "web");
-    server.objects.get(Namespace).start(&"n1".into());
-    server.change(Namespace, &object("shop", "1", "red"));
-    server.interrupt_namespaces();
-    let mut watch = server.watch_pods(&WatchOptions::default());
-    assert_eq!(told(&mut watch), [""; 0]);
-
-    server.list(Namespace, &[object("shop", "2", "blue")]);
-    told(&mut watch);
-    advance(Duration::from_secs(1)).await;
-    assert_eq!(server.told(), ["web in shop2"]);
+    server.send(Update::Set { source: SourceId::Upstream, pods: vec![pod("web", "shop", 10)] });
+    let _watch = server.watch_pods(&WatchOptions::default());
+    assert!(server.start_read().is_none());
+    server.list_pods(Vec::new());
+    assert!(server.start_read().is_none());
+    server.add(pod("web", "shop", 10));
+    assert!(server.start_read().is_some());
 }
 
 #[test]
-fn watch_tells_only_of_selected_pods_and_only_while_the_namespaces_are_known() {
-    let mut server = Server::with_namespaces();
-    server.put_pod("db", "shop", "db");
+fn pods_of_a_former_cluster_get_no_namespace_of_the_next_one() {
+    let (mut server, mut watch) = Server::with_shop();
+    server.add(pod("former", "shop", 30));
+    let read = server.start_read().unwrap();
+    let next = Answer { cluster: Some("kube-system2".into()), ..server.answer(&shop(2, "blue")) };
+    assert!(!server.finish_read(read, &next), "the source of pods has not noticed the change yet");
+
+    server.send(Update::OtherCluster(ClusterEpoch(1)));
+    server.watched = Some(ClusterEpoch(1));
+    server.list_pods(vec![pod("next", "shop", 30)]);
+    let read = server.start_read().unwrap();
+    assert!(server.finish_read(read, &next));
+    assert_eq!(told(&mut watch), ["next in shop2"]);
+}
+
+#[test]
+fn watch_tells_only_of_selected_pods_and_only_while_the_server_may_read_namespaces() {
+    let (mut server, _) = Server::with_shop();
     let selector = Some(Arc::new(Selector::parse("app=db").unwrap()));
     let mut watch = server.watch_pods(&WatchOptions { selector, ..WatchOptions::default() });
+    assert_eq!(told(&mut watch), [""; 0]);
+    for uid in ["db", "other"] {
+        server.add(pod(uid, "shop", 11));
+    }
+    server.read(&shop(1, "red"));
     assert_eq!(told(&mut watch), ["db in shop1"]);
-    server.put_pod("teller", "bank", "web");
-    server.put_pod("web", "shop", "db");
-    server.put_pod("db", "shop", "web");
-    assert_eq!(events(&mut watch), ["forget db", "web in shop1"]);
 
     server.objects.get(Namespace).fail(FollowProblem { reason: "grant it".into(), is_forbidden: true });
-    assert_eq!(events(&mut watch), ["-shop1", "forget web", "Namespace Forbidden"]);
-    server.list(Namespace, &[object("shop", "1", "blue")]);
-    assert_eq!(events(&mut watch), ["shop1 blue", "web in shop1", "Namespace Current"]);
+    assert!(server.start_read().is_none());
+    assert_eq!(events(&mut watch), ["-shop1", "forget db", "Namespace Forbidden"]);
+    assert!(!server.objects.pod_namespaces.verdicts.load().has_namespaces());
+    server.list_consistently(&[shop(1, "blue")]);
+    server.decide();
+    assert_eq!(events(&mut watch), ["shop1 blue", "db in shop1", CURRENT]);
 }
 
 #[test]
