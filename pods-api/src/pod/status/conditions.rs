@@ -160,7 +160,7 @@ fn is_sandbox_usable(context: &Context<'_>) -> Option<bool> {
     if !has_runtime {
         return last_answer;
     }
-    let Some(active) = runtime.active_sandbox() else { return Some(false) };
+    let Some(active) = runtime.active_sandbox() else { return Some(is_sandbox_in_doubt(&context.inputs)) };
 
     let is_only_ready_one = runtime.sandboxes().iter().filter(|sandbox| sandbox.is_ready).count() == 1;
     let expected = if context.facts.spec.host_network() { SandboxNetwork::Node } else { SandboxNetwork::Pod };
@@ -170,6 +170,18 @@ fn is_sandbox_usable(context: &Context<'_>) -> Option<bool> {
     let was_ready = last_answer == Some(true);
     let awaits_ips = active.lacks_ips() && !was_ready;
     Some(is_only_ready_one && has_expected_network && !awaits_ips)
+}
+
+/// Whether the runtime's view lacks a ready sandbox, but is too old to show that the sandbox has ended.
+///
+/// The kubelet can report a new sandbox before this server has read it, and clients get that report. A view
+/// that was requested before the current report arrived can be from before the sandbox's start, or from after
+/// its end. So can that report, if it comes from another source. Only another read can tell, so the sandbox
+/// stays ready until then.
+pub(super) fn is_sandbox_in_doubt(inputs: &StatusInputs<'_>) -> bool {
+    let was_served = inputs.previous.and_then(is_sandbox_ready) == Some(true);
+    let is_finished = inputs.base.is_some_and(|report| phase::is_terminal(report.phase()));
+    was_served && !is_finished && inputs.is_base_newer_than_read && inputs.runtime.active_sandbox().is_none()
 }
 
 /// Whether a status has `PodReadyToStartContainers` as true. `None` if it lacks that condition.
@@ -182,6 +194,9 @@ pub(super) fn is_sandbox_ready(status: &v1::PodStatus) -> Option<bool> {
 /// `false` means that the sandbox has become ready, or has ended, since the report. Both can happen without a
 /// change of any container.
 pub(super) fn shows_sandbox(context: &Context<'_>, report: &v1::PodStatus) -> bool {
+    if is_sandbox_in_doubt(&context.inputs) {
+        return is_sandbox_ready(report) == Some(true);
+    }
     // A report without the condition says nothing that could be outdated.
     let Some(is_reported_ready) = is_sandbox_ready(report) else { return true };
     let ready_in_runtime = context.inputs.runtime.active_sandbox();

@@ -62,8 +62,8 @@ pub(crate) struct PodEvidence<'a> {
 pub(crate) struct StatusDecision {
     /// The encoded PodStatus to serve. `None` if the pod keeps that of its source.
     pub status: Option<Bytes>,
-    /// Whether the runtime must be read again, because the kubelet may know a container that the last read
-    /// lacks.
+    /// Whether the runtime must be read again, because the kubelet may know a container or a sandbox that
+    /// the last read lacks.
     pub needs_read: bool,
     /// How long to wait for a newer report, if kubelet and runtime agree, and only what was shown before
     /// makes the status differ.
@@ -156,7 +156,7 @@ fn decide_decoded(
         needs_read: with_runtime.as_ref().is_some_and(|inputs| needs_list(inputs, &status)),
         dispute,
         probes: evidence.probing.map(|_| probe_plan::plan(inputs, reported, &status)),
-        comparison: with_runtime.as_ref().and_then(|inputs| compare_new_report(evidence, inputs)),
+        comparison: with_runtime.as_ref().and_then(compare_new_report),
         error: None,
     }
 }
@@ -250,11 +250,14 @@ fn add_runtime<'a>(evidence: &PodEvidence<'a>, inputs: &StatusInputs<'a>) -> Opt
     let now = evidence.now;
     let uptime = facts.booted.map(|booted| now.instant.duration_since(booted));
     let is_report_newer_than_list = evidence.base.is_some_and(|report| report.received > runtime.listed_at());
+    let is_report_newer_than_read =
+        evidence.base.is_some_and(|report| report.received > runtime.requested_at());
     Some(StatusInputs {
         runtime,
         runtime_name: &facts.name,
         has_runtime: true,
         is_base_newer: is_report_newer_than_list,
+        is_base_newer_than_read: is_report_newer_than_read,
         booted_at: uptime.map(|uptime| now.unix_seconds - uptime.as_secs().cast_signed()),
         expects_report: evidence.expects_report,
         is_running_reported: evidence.is_running_reported,
@@ -264,9 +267,8 @@ fn add_runtime<'a>(evidence: &PodEvidence<'a>, inputs: &StatusInputs<'a>) -> Opt
 }
 
 /// Compares the rules with the kubelet's report, if that has arrived since the last read of the runtime.
-fn compare_new_report(evidence: &PodEvidence<'_>, inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
-    let is_new = evidence.base?.received > inputs.runtime.requested_at();
-    if is_new { divergence(inputs) } else { None }
+fn compare_new_report(inputs: &StatusInputs<'_>) -> Option<[ComparedField; 12]> {
+    if inputs.is_base_newer_than_read { divergence(inputs) } else { None }
 }
 
 /// Whether a saved status belongs to a static pod that was removed and created again while no server ran.

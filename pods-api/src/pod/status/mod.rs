@@ -74,6 +74,9 @@ pub(crate) struct StatusInputs<'a> {
     /// Whether `base` was received after `runtime` was listed. A container that only `base` has can then be a
     /// new one.
     pub is_base_newer: bool,
+    /// Whether `base` was even received after the statuses in `runtime` were requested. A sandbox that
+    /// `runtime` shows as not ready can then have become ready.
+    pub is_base_newer_than_read: bool,
     /// The status that was served last.
     pub previous: Option<&'a v1::PodStatus>,
     /// The pod in the container runtime.
@@ -111,6 +114,7 @@ impl<'a> StatusInputs<'a> {
             origin: BaseOrigin::LastKnown,
             // So the empty `runtime` cannot contradict a report that the caller adds.
             is_base_newer: true,
+            is_base_newer_than_read: false,
             previous: None,
             runtime: &EMPTY,
             has_runtime: false,
@@ -213,15 +217,15 @@ fn sandbox_time(runtime: &RuntimePod, facts: &PodFacts<'_>) -> Option<Time> {
     convert::time(sandboxes.filter_map(|sandbox| sandbox.created_at).min())
 }
 
-/// Whether the runtime's containers must be listed again, because the kubelet may know a container that the
-/// last list lacks. `status` is the status that will be served.
+/// Whether the runtime's containers must be listed again, because the kubelet may know a container or a
+/// sandbox that the last list lacks. `status` is the status that will be served.
 fn needs_list(inputs: &StatusInputs<'_>, status: &v1::PodStatus) -> bool {
     // Only a report that has arrived after the last list can know more than that list.
     let Some(report) = inputs.base else { return false };
     if !inputs.is_base_newer {
         return false;
     }
-    if runs_unknown_container(report, inputs.runtime) {
+    if runs_unknown_container(report, inputs.runtime) || conditions::is_sandbox_in_doubt(inputs) {
         return true;
     }
 
@@ -284,7 +288,8 @@ impl<'a> Context<'a> {
         // A pod that the kubelet rejects after a reboot loses its entries, and its old containers stay in the
         // runtime.
         let is_rejected = self.is_base_terminal() && entry::all(base).next().is_none();
-        !has_runtime || (is_idle && runtime.is_absent()) || (is_rejected && !runtime.is_running())
+        let is_unknown = runtime.is_absent() && !conditions::is_sandbox_in_doubt(&self.inputs);
+        !has_runtime || (is_idle && is_unknown) || (is_rejected && !runtime.is_running())
     }
 
     /// Builds a pod's status with these container statuses, and with the phase, conditions and addresses that

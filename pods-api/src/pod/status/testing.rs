@@ -73,6 +73,7 @@ impl Scene {
             base: self.base.as_ref(),
             origin: self.origin,
             is_base_newer: self.is_base_newer,
+            is_base_newer_than_read: self.is_base_newer,
             previous: self.previous.as_ref(),
             runtime: &self.runtime,
             has_runtime: true,

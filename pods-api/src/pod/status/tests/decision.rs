@@ -202,6 +202,22 @@ fn end_of_a_sandbox_waits_longer_for_its_report() {
 }
 
 #[test]
+fn view_from_before_a_report_does_not_end_its_sandbox_and_is_read_again() {
+    const SANDBOX: &str = "PodReadyToStartContainers";
+    let starting = || begun("Pending").waiting("a", "", "ContainerCreating").condition(SANDBOX, "True", 7);
+    let outcome = |scene: Scene| {
+        let decision = decision(&scene.previous(starting()));
+        let status = v1::PodStatus::decode(decision.status.unwrap()).unwrap();
+        (condition(&status, SANDBOX), decision.needs_read)
+    };
+    // The pod is deleted before the first read, or the runtime has listed its sandbox while creating it.
+    for scene in [scene(pod().regular("a").deleted(), view()), one(view().stopped("s"))] {
+        assert_eq!(outcome(scene.clone().newer_base(starting())), ("True".to_owned(), true));
+        assert_eq!(outcome(scene.base(starting())), ("False".to_owned(), false));
+    }
+}
+
+#[test]
 fn settled_report_wins_whatever_the_kubelet_demands_of_a_sandbox() {
     for (ips, value) in [(&[][..], "True"), (&["10.0.0.1"], "False")] {
         let base = ready().pod_ips(ips).condition("PodReadyToStartContainers", value, 7);

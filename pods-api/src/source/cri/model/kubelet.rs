@@ -30,6 +30,7 @@ pub(super) struct ModelKubelet {
     pub(super) outlasts_containers: bool,
     /// The last byte of the node's address.
     pub(super) address: u8,
+    pub(super) sandbox_start: SandboxStart,
     pub(super) plan: VecDeque<KubeletAction>,
 }
 
@@ -41,9 +42,23 @@ pub(super) enum PodEnding {
     ShutDown,
 }
 
+/// What others can see of a sandbox before its first container.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) enum SandboxStart {
+    /// The kubelet reports it together with that container.
+    #[default]
+    Unreported,
+    /// The kubelet reports it as soon as it is ready.
+    Reported,
+    /// Before that, the runtime also lists it as not ready, as cri-dockerd does.
+    ListedAndReported,
+}
+
 #[derive(Debug)]
 pub(super) enum KubeletAction {
+    CreateSandbox,
     RunSandbox,
+    ReportSandbox,
     StopSandbox,
     Create(&'static str),
     Start,
@@ -60,7 +75,9 @@ impl ModelKubelet {
     pub(super) fn act(&mut self, runtime: &mut ModelRuntime, random: &mut Rng) -> Option<KubeletAction> {
         let action = self.plan.pop_front()?;
         match &action {
+            KubeletAction::CreateSandbox => runtime.create_sandbox(),
             KubeletAction::RunSandbox => runtime.run_sandbox(),
+            KubeletAction::ReportSandbox => self.status.conditions[0].status = Some("True".into()),
             KubeletAction::StopSandbox => runtime.stop_sandbox(),
             KubeletAction::Create(_) if self.is_blocked => {}
             KubeletAction::Create(name) => runtime.create(name),
@@ -107,8 +124,18 @@ impl ModelKubelet {
                 let old = init.flat_map(|it| runtime.named(it.name));
                 self.plan.extend(old.map(|it| KubeletAction::Remove(it.id.clone())));
             }
-            let first = KubeletAction::Create(spec.containers[0].name);
-            self.plan.extend(kills.chain([KubeletAction::RunSandbox, first, KubeletAction::Start]));
+            self.plan.extend(kills);
+            self.plan_sandbox();
+            self.plan.extend([KubeletAction::Create(spec.containers[0].name), KubeletAction::Start]);
+        }
+    }
+
+    fn plan_sandbox(&mut self) {
+        use KubeletAction::{CreateSandbox, ReportSandbox, RunSandbox};
+        match self.sandbox_start {
+            SandboxStart::Unreported => self.plan.push_back(RunSandbox),
+            SandboxStart::Reported => self.plan.extend([RunSandbox, ReportSandbox]),
+            SandboxStart::ListedAndReported => self.plan.extend([CreateSandbox, RunSandbox, ReportSandbox]),
         }
     }
 

@@ -14,6 +14,7 @@ mod spec;
 
 use std::collections::BTreeMap;
 
+use kubelet::SandboxStart;
 use node::ModelNode;
 use pods_api_proto::k8s::io::api::core::v1;
 
@@ -117,15 +118,28 @@ fn status_advances_and_ends_as_the_kubelets_with_more_seeds() {
     check_seeds(seeds.map(with_reboots_if_odd));
 }
 
+#[test]
+fn sandbox_that_the_kubelet_reports_early_stays_ready() {
+    for start in [SandboxStart::Reported, SandboxStart::ListedAndReported] {
+        let seeds = pods_api_testnode::seeds("MODEL_SEEDS", 0..QUICK_SEEDS);
+        check_seeds_with(start, seeds.map(|seed| (seed, false)));
+    }
+}
+
 fn with_reboots_if_odd(seed: u64) -> (u64, bool) {
     (seed, seed % 2 == 1)
 }
 
-/// Runs each seed, with or without reboots. Prints the shortest run of each kind of failure.
 fn check_seeds(seeds: impl Iterator<Item = (u64, bool)>) {
+    check_seeds_with(SandboxStart::Unreported, seeds);
+}
+
+/// Runs each seed, with or without reboots. Prints the shortest run of each kind of failure.
+fn check_seeds_with(start: SandboxStart, seeds: impl Iterator<Item = (u64, bool)>) {
     let mut failures = BTreeMap::<String, Vec<_>>::new();
     for (seed, has_reboots) in seeds {
         let mut node = ModelNode::new(seed);
+        node.set_sandbox_start(start);
         if let Err(broken) = run(&mut node, has_reboots) {
             // Without the names of containers, equal failures have equal texts.
             let kind: Vec<_> =

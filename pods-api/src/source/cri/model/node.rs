@@ -12,7 +12,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use prost::Message as _;
 
-use super::kubelet::{ModelKubelet, PodEnding};
+use super::kubelet::{KubeletAction, ModelKubelet, PodEnding, SandboxStart};
 use super::kubelet_status::{exit, time};
 use super::reports::{ReportWatch, encode, future_fields, source_pod};
 use super::runtime::ModelRuntime;
@@ -94,6 +94,11 @@ impl ModelNode {
         node.restart_server();
         node.connect();
         node
+    }
+
+    pub(super) fn set_sandbox_start(&mut self, start: SandboxStart) {
+        self.trace.push(format!("{start:?}"));
+        self.kubelet.sandbox_start = start;
     }
 
     pub(super) fn take(&mut self, step: ModelStep) -> Checked {
@@ -190,6 +195,9 @@ impl ModelNode {
     fn run_kubelet(&mut self) -> bool {
         if let Some(action) = self.kubelet.act(&mut self.runtime, &mut self.random) {
             self.trace.push(format!("kubelet: {action:?}"));
+            if matches!(action, KubeletAction::ReportSandbox) {
+                self.socket.report(Some(encode(&self.pod, &self.kubelet.status)));
+            }
             return true;
         }
         self.kubelet.outlasts_containers = self.spec.has_newer_kubelet && self.has_socket;
@@ -307,6 +315,7 @@ impl ModelNode {
 
     fn check_change(&mut self, pod: Bytes, from: ModelStep) -> Checked {
         let status = status_of(self.served.insert(pod)).unwrap_or_default();
+        let had_sandbox = has_sandbox(&self.shown);
         self.shown = v1::PodStatus::decode(status).unwrap();
         self.trace.push(format!("  SHOWN {from:?}: {}", describe(&self.shown)));
         if self.spec.has_newer_kubelet
@@ -319,6 +328,12 @@ impl ModelNode {
             self.history.forget_restart_counts();
         }
         self.history.add(&self.shown, self.kubelet.has_started_over)?;
+        // A newer kubelet has other rules for this condition. Without the runtime, a late report from another
+        // source looks like the end of the sandbox.
+        let loses_sandbox = had_sandbox && !has_sandbox(&self.shown) && !self.spec.has_newer_kubelet;
+        if loses_sandbox && self.server.has_read_pod && self.runtime.sandbox_ends == 0 {
+            return Err("the pod is shown as having lost a sandbox that is ready".into());
+        }
         let mut exits = entries(&self.shown).filter_map(|entry| exit(entry.state.as_ref()));
         if exits.any(|it| self.known_oom_kills.contains(it.container_id()) && it.reason() == "Completed") {
             return Err("a container is completed after an OOM kill".into());
@@ -332,6 +347,10 @@ impl ModelNode {
 
 fn entries(status: &v1::PodStatus) -> impl Iterator<Item = &v1::ContainerStatus> {
     status.init_container_statuses.iter().chain(&status.container_statuses)
+}
+
+fn has_sandbox(status: &v1::PodStatus) -> bool {
+    status.conditions.iter().any(|it| it.r#type() == "PodReadyToStartContainers" && it.status() == "True")
 }
 
 fn describe(status: &v1::PodStatus) -> String {

@@ -14,6 +14,10 @@ pub(super) struct ModelRuntime {
     /// Oldest first, like the containers.
     pub(super) sandboxes: Vec<Sandbox>,
     pub(super) containers: Vec<Container>,
+    /// Whether the last sandbox is listed, and has yet to become ready.
+    is_creating_sandbox: bool,
+    /// How many sandboxes have ended.
+    pub(super) sandbox_ends: usize,
     /// The first processes that have ended, with their codes. The runtime notices that later.
     pub(super) dead: BTreeMap<ContainerId, i32>,
     /// The containers in which the OOM killer has ended a process.
@@ -78,20 +82,36 @@ impl ModelRuntime {
         self.boot += 1;
     }
 
+    /// Lists the next sandbox as not ready, until [`Self::run_sandbox`].
+    pub(super) fn create_sandbox(&mut self) {
+        let sandbox = self.next_sandbox();
+        self.sandboxes.push(Sandbox { is_ready: false, ips: Vec::new(), ..sandbox });
+        self.is_creating_sandbox = true;
+    }
+
     pub(super) fn run_sandbox(&mut self) {
+        if std::mem::take(&mut self.is_creating_sandbox) {
+            self.sandboxes.pop();
+        }
+        let sandbox = self.next_sandbox();
+        self.events.push_back(RuntimeEvent::Started(sandbox.id.as_str().into()));
+        self.sandboxes.push(sandbox);
+    }
+
+    fn next_sandbox(&self) -> Sandbox {
         let attempt = self.sandboxes.len() as u32;
         let id = self.id("sandbox", attempt.cast_signed());
         let sandbox = view()
             .ready(&id)
             .sandbox(|it| (it.attempt, it.created_at, it.network) = (attempt, at(self.seconds), None));
-        self.sandboxes.extend_from_slice(sandbox.build().sandboxes());
-        self.events.push_back(RuntimeEvent::Started(id.into()));
+        sandbox.build().sandboxes()[0].clone()
     }
 
     pub(super) fn stop_sandbox(&mut self) {
         if let Some(sandbox) = self.sandboxes.last_mut().filter(|sandbox| sandbox.is_ready) {
             sandbox.is_ready = false;
             sandbox.ips = Vec::new();
+            self.sandbox_ends += 1;
             self.events.push_back(RuntimeEvent::Stopped(sandbox.id.as_str().into()));
         }
     }
