@@ -4,6 +4,7 @@ mod agents;
 mod compatibility;
 mod kube_rs;
 mod limits;
+mod odd_pods;
 mod refused;
 mod requests;
 mod rules;
