@@ -1,8 +1,9 @@
-//! Pods and namespaces come and go while the shipper is killed again and again. Each line names its own pod,
-//! container and tenant, so it shows whether its attributes are right.
+//! Pods and namespaces come and go while the shipper is killed again and again. Then the server is paused,
+//! and its connection to the API server goes silent. Each line names its own pod, container and tenant, so it
+//! shows whether its attributes are right.
 //!
 //! The processor starts and ends with the shipper, and enriches each line as soon as the shipper has printed
-//! it. `docs/shipper.md` has the counts of both.
+//! it. `docs/shipper.md` has the counts of both, up to the last kill.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -14,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use pods_api_testnode::{Clients, NODE_NAME, Options, TEST_IMAGE, TestNode};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::{Attributes, Processor, apply, shell};
@@ -37,6 +39,7 @@ const SAY: &str = "say() { read now _ </proc/uptime; \
 const NAMED: [&str; 5] = ["k8s.namespace.name", "k8s.pod.name", "k8s.pod.uid", "k8s.container.name", TENANT];
 const TENANT: &str = "k8s.namespace.label.tenant";
 const CONTAINER_ID: &str = "container.id";
+const ERROR: &str = "shipper.error";
 
 /// A line that the shipper has printed. After a restart, it prints those that are still on disk again.
 struct Line {
@@ -65,17 +68,18 @@ struct Counts {
 }
 
 #[test]
-fn each_line_has_its_own_pod_and_tenant_while_the_shipper_is_killed_and_namespaces_are_made_again() {
+fn each_line_has_its_own_pod_and_tenant_while_shipper_and_server_fail_and_namespaces_are_made_again() {
     let Some(programs) = Clients::Shipper.find() else { return };
     let Some(node) = start(Options::default()) else { return };
     // The kubelet's credentials may not read namespaces.
     let mut server = node.command(BINARY).unwrap();
     server.args(["serve", "--kubeconfig=/etc/kubernetes/admin.conf", "--node-name", NODE_NAME, "--log=warn"]);
-    let _server = ChildGuard(server.spawn().unwrap());
+    let server = ChildGuard(server.spawn().unwrap());
     let printed = Mutex::new(Printed::default());
     let lines = || printed.lock().unwrap();
 
-    for kills in 0.. {
+    let mut kills = 0;
+    loop {
         let shop = format!("shop-{kills}");
         let away = Instant::now();
         make_namespace(&node, "shop", &shop);
@@ -109,9 +113,26 @@ fn each_line_has_its_own_pod_and_tenant_while_the_shipper_is_killed_and_namespac
             break;
         }
         assert!(kills < MOST_KILLS, "the shipper has found no log of a deleted namespace");
+        kills += 1;
     }
+    check_restarts(&lines());
 
+    // Each shipper also reads the logs that the fault before it has left.
+    let server = Pid::from_child(&server.0);
+    with_shipper(&node, &programs, kills + 1, &printed, || pause_server(&node, server, &printed));
+    with_shipper(&node, &programs, kills + 2, &printed, || silence_server(&node, server, &printed));
     let printed = lines();
+    eprintln!("with the faults of the server: {:?}", printed.count(|line| &line.by_shipper));
+    for line in &printed.lines {
+        let Line { path, text, by_shipper, .. } = line;
+        let is_complete = has_pod(by_shipper) && by_shipper.contains_key(TENANT);
+        let is_explained = is_complete || by_shipper.contains_key(ERROR);
+        assert!(!printed.is_wrong(line, by_shipper) && is_explained, "{path}: {text}: {by_shipper:#?}");
+    }
+}
+
+/// Prints the counts of a run in which only the shipper has failed, and checks its lines.
+fn check_restarts(printed: &Printed) {
     let ours = printed.count(|line| &line.by_shipper);
     eprintln!(
         "{} lines, of which {} differ, and {} are of namespaces that were deleted while the shipper was away\n\
@@ -131,6 +152,54 @@ fn each_line_has_its_own_pod_and_tenant_while_the_shipper_is_killed_and_namespac
     // A shipper that emitted neither would have no wrong one.
     let half = printed.lines.len() / 2;
     assert!(ours.no_tenant < half && ours.no_container_id < half && !printed.ids.is_empty(), "{ours:?}");
+}
+
+/// Pauses the server during the whole life of one tenant's pods, and until the next tenant has the name.
+/// Afterwards, its watches deliver both tenants in any order.
+fn pause_server(node: &TestNode, server: Pid, printed: &Mutex<Printed>) {
+    wait_for_tenant(printed, None);
+    kill_process(server, Signal::STOP).unwrap();
+    make_namespace(node, "lab", "paused-first");
+    shell(
+        node,
+        &format!("kubectl wait --namespace lab --for=condition=Complete job/report {KUBECTL_TIMEOUT}"),
+    );
+    make_namespace(node, "lab", "paused-second");
+    kill_process(server, Signal::CONT).unwrap();
+
+    eventually("a line of the first tenant", TIMEOUT, || {
+        (printed.lock().unwrap().pods_of("paused-first", "report") > 0).then_some(())
+    });
+    wait_for_tenant(printed, Some("paused-second"));
+}
+
+/// Drops all that the API server sends on the server's open connections, and gives a name to another tenant.
+/// Until the server has reconnected, only the kubelet reports the new pods.
+fn silence_server(node: &TestNode, server: Pid, printed: &Mutex<Printed>) {
+    wait_for_tenant(printed, None);
+    let connections = shell(node, "ss --no-header --tcp --numeric --processes 'dport = :443'");
+    let owner = format!("pid={},", server.as_raw_pid());
+    let own: Vec<_> = connections.lines().filter(|connection| connection.contains(&owner)).collect();
+    assert!(!own.is_empty(), "the server has none of these connections:\n{connections}");
+    for connection in own {
+        let local_address = connection.split_whitespace().nth(3).unwrap();
+        let (_, port) = local_address.rsplit_once(':').unwrap();
+        shell(node, &format!("iptables -I INPUT -p tcp --sport 443 --dport {port} -j DROP"));
+    }
+
+    make_namespace(node, "lab", "silent");
+    wait_for_tenant(printed, Some("silent"));
+}
+
+/// Waits until the shipper prints a further line with this tenant as an attribute, or with any tenant.
+#[track_caller]
+fn wait_for_tenant(printed: &Mutex<Printed>, tenant: Option<&str>) {
+    let start = printed.lock().unwrap().lines.len();
+    eventually(&format!("a line with the tenant {tenant:?}"), TIMEOUT, || {
+        let printed = printed.lock().unwrap();
+        let mut tenants = printed.lines[start..].iter().filter_map(|line| line.by_shipper.get(TENANT));
+        tenants.any(|actual| tenant.is_none_or(|tenant| actual == tenant)).then_some(())
+    });
 }
 
 /// Deletes a namespace if it exists, and makes it for a tenant, with its workloads.
