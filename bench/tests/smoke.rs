@@ -402,6 +402,16 @@ fn namespaces_on_a_kubernetes_node_need_no_more_requests_than_in_an_informer() {
     );
 }
 
+/// The experiment itself fails unless the handler gets each pod with its namespace.
+#[test]
+#[ignore = "cargo xtask release runs it"]
+fn new_pods_on_a_kubernetes_node_share_their_reads() {
+    let Some(new_pods) = run_on_kubernetes_node("new-pods", &["--pods=5"]) else { return };
+    assert_budgets_are_measured(&new_pods);
+    let reads = figure(&new_pods, "200 pods at once", "reads of namespaces");
+    assert!((1.0..200.0).contains(&reads), "{new_pods}");
+}
+
 /// The value of a cell in the tables of an experiment with one round.
 fn figure(experiment: &Value, row: &str, column: &str) -> f64 {
     let tables = experiment["tables"].as_array().unwrap();

@@ -19,10 +19,11 @@ const DOCUMENT: &str = "docs/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
 /// needs several callers that the server can distinguish.
-const EXPERIMENTS: [(&str, bool); 15] = [
+const EXPERIMENTS: [(&str, bool); 16] = [
     ("compare", false),
     ("density", false),
     ("namespaces", true),
+    ("new-pods", true),
     ("peaks", true),
     ("quota", true),
     ("neighbour", true),
@@ -68,7 +69,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         setup::ensure(Purpose::Containers)?;
     }
     if is_root
-        && ["namespaces", "cluster", "dense", "informers", "shipper", "fleet", "moved", "chart"]
+        && ["namespaces", "new-pods", "cluster", "dense", "informers", "shipper", "fleet", "moved", "chart"]
             .into_iter()
             .any(is_wanted)
     {

@@ -1,5 +1,6 @@
 // Fills an informer with the namespaces of a cluster, and prints as JSON how long that has taken. With --create, it
-// creates namespaces instead, and with --relay it stands before the API server and refuses some requests.
+// creates namespaces instead, and with --relay it stands before the API server and refuses some requests. With --pods, it
+// creates pods, and prints how soon a handler of the library has each with its namespace.
 package main
 
 import (
@@ -36,6 +37,11 @@ var (
 	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
 	count      = flag.Int("create", 0, "create this many namespaces")
 	isRelay    = flag.Bool("relay", false, "print the address of a relay to the API server, and serve until the input ends")
+	podCount   = flag.Int("pods", 0, "create this many pods")
+	isAtOnce   = flag.Bool("at-once", false, "create all pods at once")
+	namespace  = flag.String("namespace", "", "the namespace of the pods")
+	node       = flag.String("node", "", "the node of the pods")
+	socket     = flag.String("socket", "", "the socket of pods-api")
 )
 
 func main() {
@@ -49,6 +55,8 @@ func main() {
 		create(ctx, config)
 	case *isRelay:
 		relay(config)
+	case *podCount > 0:
+		timePods(ctx, config)
 	default:
 		fill(ctx, config)
 	}

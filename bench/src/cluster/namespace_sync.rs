@@ -24,7 +24,7 @@ use crate::report::{Figures, PODS_API, Unit};
 use crate::setup::ExperimentSetup;
 
 const DIRECTORY: &str = "/run/pods-api/namespaces";
-const SOCKET: &str = "/run/pods-api/namespaces/pods-api.sock";
+pub(super) const SOCKET: &str = "/run/pods-api/namespaces/pods-api.sock";
 const RELAY_KUBECONFIG: &str = "/run/pods-api/namespaces/kubeconfig";
 
 const TIME: &str = "time until the first sync";
@@ -54,11 +54,7 @@ pub(crate) fn first_sync_of_namespaces(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     let program = build("caches/namespaces", setup)?;
-    let mut node = pods::start_empty_node(0, setup)?;
-    for component in [Component::ControllerManager, Component::Scheduler, Component::Kubelet] {
-        node.stop_component(component);
-    }
-    std::fs::create_dir_all(node.path(DIRECTORY))?;
+    let node = start_control_plane(setup)?;
     let cluster = LargeCluster { node, program, namespaces, setup };
     setup.step(&format!("creating {namespaces} namespaces"))?;
     output(cluster.command(AT_API_SERVER[1])?.arg(format!("--create={namespaces}")))?;
@@ -100,13 +96,8 @@ impl LargeCluster<'_> {
 
     /// Measures from a client's call until the namespaces are current.
     fn sync_server(&self, kubeconfig: &str) -> anyhow::Result<f64> {
-        let mut command = self.node.command(self.setup.pods_api()?)?;
-        command.args(["serve", "--sources=apiserver", "--cri-socket=none", "--ebpf=off", "--state-dir=off"]);
-        command.args(["--socket", SOCKET, "--kubeconfig", kubeconfig, "--node-name", NODE_NAME]);
+        let _server = start_server(&self.node, kubeconfig, self.setup)?;
         let socket = self.node.path(SOCKET);
-        let mut server = RunningServer::spawn(PODS_API, command, socket.clone(), ServerCgroups::default())?;
-        server.wait_for_pods(0)?;
-        self.setup.wait(SETTLE)?;
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let start = Instant::now();
@@ -146,6 +137,31 @@ impl Drop for Relay {
     fn drop(&mut self) {
         stop_child(&mut self.0, Duration::ZERO);
     }
+}
+
+/// Starts a node on which only the API server and etcd run.
+pub(super) fn start_control_plane(setup: &ExperimentSetup) -> anyhow::Result<TestNode> {
+    let mut node = pods::start_empty_node(0, setup)?;
+    for component in [Component::ControllerManager, Component::Scheduler, Component::Kubelet] {
+        node.stop_component(component);
+    }
+    std::fs::create_dir_all(node.path(DIRECTORY))?;
+    Ok(node)
+}
+
+/// Starts a server at [`SOCKET`] whose only source is the API server, and waits until it is at rest.
+pub(super) fn start_server(
+    node: &TestNode,
+    kubeconfig: &str,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<RunningServer> {
+    let mut command = node.command(setup.pods_api()?)?;
+    command.args(["serve", "--sources=apiserver", "--cri-socket=none", "--ebpf=off", "--state-dir=off"]);
+    command.args(["--socket", SOCKET, "--kubeconfig", kubeconfig, "--node-name", NODE_NAME]);
+    let mut server = RunningServer::spawn(PODS_API, command, node.path(SOCKET), ServerCgroups::default())?;
+    server.wait_for_pods(0)?;
+    setup.wait(SETTLE)?;
+    Ok(server)
 }
 
 async fn until_current(socket: &Path) -> anyhow::Result<()> {

@@ -12,7 +12,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::cluster::{
-    ClusterOptions, DenseOptions, InformerOptions, ShipperOptions, cluster, dense, informers, shipper,
+    ClusterOptions, DenseOptions, InformerOptions, NewPodOptions, ShipperOptions, cluster, dense, informers,
+    new_pods, shipper,
 };
 use crate::compare::{CompareOptions, compare};
 use crate::density::{DensityOptions, density};
@@ -59,6 +60,8 @@ enum DevelopmentCommand {
     Density(ExperimentCommand<DensityOptions>),
     /// Measure whether the costs depend on the number of namespaces in the cluster, and compare their first sync with that of an informer. Needs root, unless `--real 0`.
     Namespaces(ExperimentCommand<NamespaceOptions>),
+    /// Measure how soon a handler has a new pod with its namespace, and the reads that this costs. Needs root.
+    NewPods(ExperimentCommand<NewPodOptions>),
     /// Measure the peak of the memory at a start, a relist, a restart and a handover. Needs root.
     Peaks(ExperimentCommand<PeakOptions>),
     /// Measure how soon a watch reports the end of a container. Needs root.
@@ -129,6 +132,7 @@ fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
         Command::Compare(command) => command.execute(compare)?,
         Command::Density(command) => command.execute(density)?,
         Command::Namespaces(command) => command.execute(namespaces)?,
+        Command::NewPods(command) => command.execute(new_pods)?,
         Command::Peaks(command) => command.execute(peaks)?,
         Command::Detect(command) => command.execute(|(), setup| detect(setup))?,
         Command::Kernel(command) => command.execute(|(), setup| kernel(setup))?,
