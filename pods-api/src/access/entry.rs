@@ -141,7 +141,10 @@ fn account(tree: &TreeNode) -> Result<AccountName, String> {
 /// Rejects unknown and repeated keys, because ignoring one could drop a restriction.
 fn check_keys(tree: &TreeNode) -> Result<(), String> {
     let Value::Object(members) = &tree.value else {
-        return Err(fault_at(tree, "an entry has keys, as in serviceAccount: NAMESPACE/NAME"));
+        // A no-break space after each colon, or a comment of another language, turns the file into one string.
+        let reason = "the file has no keys; write serviceAccount: NAMESPACE/NAME, with an ordinary space after \
+                      the colon, and begin comments with #";
+        return Err(fault_at(tree, reason));
     };
     for (position, member) in members.iter().enumerate() {
         let key = &*member.key;
@@ -296,7 +299,8 @@ mod tests {
             ("serviceaccount: shop/web", "unknown key \"serviceaccount\""),
             ("serviceAccount: web", "\"web\" is not NAMESPACE/NAME"),
             ("serviceAccount: shop/web,profile=", "is not NAMESPACE/NAME"),
-            ("- serviceAccount: shop/web", "an entry has keys"),
+            ("- serviceAccount: shop/web", "the file has no keys"),
+            ("serviceAccount:\u{a0}shop/web", "with an ordinary space"),
             ("serviceAccount: shop/web\nmethods: [get", "line "),
         ] {
             let described = described(text);

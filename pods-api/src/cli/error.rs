@@ -283,21 +283,21 @@ fn permission_advice(socket: &Path) -> String {
         Some(directory) => {
             let group = match directory.metadata() {
                 Ok(status) if status.mode() & 0o010 != 0 && status.gid() != 0 => {
-                    format!("add this user to the group with the ID {}, ", status.gid())
+                    format!("add this user to the group with the ID {}, or ", status.gid())
                 }
                 _ => String::new(),
             };
             format!(
-                "this user may not search the directory {0}\nrun this as root, {group}or allow all users into the \
-                 directory with chmod o+x {0}",
+                "this user may not search the directory {0}\n{group}allow all users into the directory with \
+                 chmod o+x {0}",
                 directory.display()
             )
         }
-        None => "run this as root. To allow a group, start the server with --socket-group GROUP --allow \
-                 'gid=NUMBER;uid=0'. To allow pods, use --socket-mode 0666 --allow \
-                 'serviceaccount=NAMESPACE/NAME;uid=0'. In the chart, these two are access.socketMode and \
-                 access.rules. Connecting needs write permission on the socket, but a \
-                 read-only mount of its directory is enough"
+        None => "to admit a pod, give its service account an entry: in the chart with helm upgrade \
+                 --reset-then-reuse-values --set access.accounts.NAME.serviceAccount=NAMESPACE/ACCOUNT, and otherwise \
+                 with --accounts-dir and --socket-mode 0666 of the server. To admit a group on the host, use \
+                 --socket-group GROUP, and make gid=NUMBER,profile=redacted the first --allow rule. Connecting needs \
+                 write permission on the socket, but a read-only mount of its directory is enough"
             .to_owned(),
     }
 }
@@ -398,7 +398,7 @@ mod tests {
         assert!(text_for(&[io::ErrorKind::NotFound; 2]).contains("\nstart pods-api serve"));
         assert!(
             text_for(&[io::ErrorKind::NotFound, io::ErrorKind::PermissionDenied])
-                .contains("\nrun this as root")
+                .contains("\nto admit a pod")
         );
         let kubelet = (KUBELET_SOCKET.into(), io::ErrorKind::PermissionDenied.into());
         let stopped = ClientError::NoServer(vec![failure(io::ErrorKind::NotFound), kubelet]).to_string();
@@ -410,6 +410,10 @@ mod tests {
         let error =
             ClientError::of_socket("/run/x.sock".into(), io::ErrorKind::PermissionDenied.into()).to_string();
         assert!(error.contains("write permission") && error.contains("--socket-group"), "{error}");
+        assert!(
+            error.contains("access.accounts") && !error.contains("root") && !error.contains("uid=0"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -261,8 +261,7 @@ fn directory_that_refuses_the_user_is_named() {
         let output = command.args(["get", "pods", "--socket"]).arg(closed.join("a/b.sock")).output().unwrap();
         stderr(&output)
     };
-    let expected =
-        format!("may not search the directory {}\nrun this as root, or allow all", closed.display());
+    let expected = format!("may not search the directory {}\nallow all", closed.display());
     assert!(error().contains(&expected), "{}", error());
     if is_root {
         std::os::unix::fs::chown(&closed, None, Some(7)).unwrap();
