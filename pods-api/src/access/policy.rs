@@ -158,10 +158,24 @@ impl Policy {
         })
     }
 
-    /// Returns a rule that is about all pods of an account, so that its entry has no effect.
-    pub(crate) fn rule_before(&self, account: &AccountName) -> Option<&Rule> {
-        let subject = account.subject().parse::<Rule>().ok()?.subject;
-        self.rules.iter().find(|rule| includes(&rule.subject, &subject))
+    /// Describes the rules that can apply to the pods of an account in place of its entry.
+    pub(crate) fn rules_before(&self, account: &AccountName) -> Vec<String> {
+        let Ok(Rule { subject, .. }) = account.subject().parse::<Rule>() else { return Vec::new() };
+        let mut remarks = Vec::new();
+        let mut binds_root = false;
+        for rule in &self.rules {
+            let text = &rule.grant.rule;
+            if is_plain_root(rule) {
+                binds_root = true;
+            } else if includes(&rule.subject, &subject) {
+                let exception = if binds_root { ", except for root" } else { "" };
+                remarks.push(format!("the rule {text} applies instead{exception}"));
+                break;
+            } else if let Subject::Uid(_) | Subject::Gid(_) = rule.subject {
+                remarks.push(format!("the rule {text} applies instead to processes with that ID"));
+            }
+        }
+        remarks
     }
 
     /// Whether a rule is about pods, or there is an entry.
@@ -471,6 +485,22 @@ mod tests {
             assert_eq!(decision(&policy, &root(agent.clone())), of_root, "{rule}");
         }
         assert_eq!(decision(&with_entry(&["uid=0"], AGENT), &Peer::of_pod("u-agent".into())), AGENT_RULE);
+    }
+
+    #[test]
+    fn rules_that_replace_an_entry_are_named() {
+        let account = AccountName::of(pods().get("u-agent").unwrap());
+        for (rules, expected) in [
+            (["uid=0", "namespace=shop"], ""),
+            (["namespace=monitoring", "uid=0"], "the rule namespace=monitoring applies instead"),
+            (
+                ["uid=0", "namespace=monitoring"],
+                "the rule namespace=monitoring applies instead, except for root",
+            ),
+            (["uid=7", "uid=0"], "the rule uid=7 applies instead to processes with that ID"),
+        ] {
+            assert_eq!(policy(&rules).rules_before(&account).concat(), expected, "{rules:?}");
+        }
     }
 
     #[test]

@@ -28,12 +28,11 @@ pub(super) fn access(service: &Service, kernel: &KernelView, now: Instant) -> Re
         let counts = describe(report.totals);
         lines.push(match &report.source {
             UsageSource::Rule(rule) => format!("the rule {} ({counts})", rule.grant.rule),
-            UsageSource::Entry(account, entry) => match policy.rule_before(account) {
-                Some(rule) => {
-                    format!("{entry} (no effect, because the rule {} comes first)", rule.grant.rule)
-                }
-                None => format!("{entry} ({counts})"),
-            },
+            UsageSource::Entry(account, entry) => {
+                let mut parts = vec![format!("{entry} ({counts})")];
+                parts.extend(policy.rules_before(account));
+                parts.join("; ")
+            }
             UsageSource::Others => format!("callers without a rule ({counts})"),
         });
     }

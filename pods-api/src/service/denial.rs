@@ -33,7 +33,7 @@ impl Denial {
                 format!("no --allow rule matches this caller{advice}")
             }
             Self::Entry(entry) => entry.to_string(),
-            Self::Undecided(undecided) if !peer.is_known() => explain_unknown(undecided, peer),
+            Self::Undecided(undecided) if !peer.is_known() => explain_unknown(policy, undecided, peer),
             // The API server can report a pod after its container has called, for example when this server
             // reconnects later than the kubelet.
             Self::Undecided(undecided) => {
@@ -70,7 +70,7 @@ fn what_depends(undecided: &Undecided) -> String {
 }
 
 /// Explains the denial of a caller of which the server does not know whether it runs in a pod.
-fn explain_unknown(undecided: &Undecided, peer: &Peer) -> String {
+fn explain_unknown(policy: &Policy, undecided: &Undecided, peer: &Peer) -> String {
     let depends = what_depends(undecided);
     let Some(uid) = peer.user() else {
         // A TCP connection without a token.
@@ -80,7 +80,8 @@ fn explain_unknown(undecided: &Undecided, peer: &Peer) -> String {
         );
     };
 
-    let rule = format!("make uid={uid},profile={DEFAULT_PROFILE} the first --allow rule");
+    let warning = warning_of_user_rule(policy, &Subject::Uid(uid));
+    let rule = format!("make uid={uid},profile={DEFAULT_PROFILE} the first --allow rule{warning}");
     if peer.needs_newer_kernel() {
         return format!(
             "before Linux 6.5, the server can identify a caller that has started after it only with eBPF and while the \
@@ -94,13 +95,24 @@ fn explain_unknown(undecided: &Undecided, peer: &Peer) -> String {
     )
 }
 
+/// Rules come before entries, and a rule for a user does not ask where that user runs.
+fn warning_of_user_rule(policy: &Policy, subject: &Subject) -> &'static str {
+    if matches!(subject, Subject::Uid(_)) && policy.entry_directory().is_some() {
+        "; that rule also replaces the entries of pods that run as this user, even with enabled: false, so use \
+         a user that no pod has"
+    } else {
+        ""
+    }
+}
+
 /// Returns the end of the sentence which says that no rule matches a subject.
 fn how_to_admit(policy: &Policy, subject: &Subject) -> String {
     let Subject::ServiceAccount { namespace, name } = subject else {
         // The first --allow replaces the default rules.
         let admits_root = policy.rules().iter().any(|rule| rule.subject == Subject::Uid(0));
         let order = if admits_root { ", before the rule for root" } else { "" };
-        return format!("; add the rule {subject},profile={DEFAULT_PROFILE} to allow it{order}");
+        let warning = warning_of_user_rule(policy, subject);
+        return format!("; add the rule {subject},profile={DEFAULT_PROFILE} to allow it{order}{warning}");
     };
 
     let entry = format!("a file with the line \"serviceAccount: {namespace}/{name}\"");
@@ -143,6 +155,7 @@ mod tests {
         );
         let policy = policy.with_entry_directory(Some("/accounts".into()));
         assert!(advice(&policy, "serviceaccount=shop/agent").ends_with("shop/agent\" to /accounts"));
+        assert!(advice(&policy, "uid=7").contains("also replaces the entries of pods that run as this user"));
         for subject in ["uid=7", "uid=0", "namespace=shop", "pod-uid=u1", "unknown"] {
             assert!(advice(&policy, subject).contains(&format!("the rule {subject},profile=redacted to")));
         }
