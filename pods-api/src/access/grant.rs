@@ -21,6 +21,15 @@ pub enum Operation {
     Metadata,
 }
 
+/// A resource beside the pods that a rule can allow at the Kubernetes API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClusterResource {
+    /// The namespaces of the cluster.
+    Namespaces,
+    /// The own Node.
+    Nodes,
+}
+
 /// What a rule allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
@@ -32,6 +41,8 @@ pub struct Grant {
     pub visible_fields: Mask,
     /// The namespaces whose pods are visible. `None` for all.
     pub namespaces: Option<BTreeSet<Namespace>>,
+    /// What the caller can read at the Kubernetes API beside the pods.
+    pub resources: BTreeSet<ClusterResource>,
 }
 
 /// The fields that identify a pod.
@@ -56,14 +67,28 @@ impl Operation {
     }
 }
 
+impl ClusterResource {
+    /// Every resource.
+    pub const ALL: [Self; 2] = [Self::Namespaces, Self::Nodes];
+
+    /// The name of the resource in rules.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Namespaces => "namespaces",
+            Self::Nodes => "nodes",
+        }
+    }
+}
+
 impl Grant {
-    /// Allows every operation, and shows every field of every pod.
+    /// Allows every operation, and shows every field of every pod. It has no other resource.
     pub fn of_everything(rule: &str) -> Self {
         Self {
             rule: rule.into(),
             operations: Operation::ALL.into(),
             visible_fields: Mask::All,
             namespaces: None,
+            resources: BTreeSet::new(),
         }
     }
 

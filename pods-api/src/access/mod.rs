@@ -23,7 +23,7 @@ mod usage;
 pub(crate) use decision::{Decision, Undecided};
 pub(crate) use entries::{CurrentEntries, Entries, EntryFiles};
 pub(crate) use entry::{AccountName, DEFAULT_PROFILE, Entry, EntryEffect};
-pub use grant::{Grant, Operation};
+pub use grant::{ClusterResource, Grant, Operation};
 pub use identity::{Identify, Identity};
 pub(crate) use peer::lacks_peer_pidfd;
 pub use peer::{Peer, PeerKey};

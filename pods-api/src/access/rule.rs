@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use super::grant::{Grant, Operation};
+use super::grant::{ClusterResource, Grant, Operation};
 use super::profile::{Profile, without_copies};
 use crate::pod::{Namespace, PodUid};
 use crate::wire::names::is_dns_subdomain;
@@ -61,7 +61,7 @@ pub struct RuleError {
 const EXPECTED_SUBJECT: &str =
     "a rule begins with uid=N, gid=N, namespace=NS, serviceaccount=NS/NAME, pod-uid=UID or unknown";
 const EXPECTED_OPTION: &str = "the options are methods=list+get+watch+lookup+metadata, fields=a.b+c.d, \
-    namespaces=a+b and profile=redacted or no-env; another rule begins after a semicolon";
+    namespaces=a+b, resources=namespaces+nodes and profile=redacted or no-env; another rule begins after a semicolon";
 
 impl Rule {
     /// Whether the server must know a caller's pod to apply this rule.
@@ -69,10 +69,9 @@ impl Rule {
         matches!(self.subject, Subject::Namespace(_) | Subject::ServiceAccount { .. } | Subject::PodUid(_))
     }
 
-    /// Creates a rule that allows a user everything.
+    /// Creates the rule for a user that has no option.
     pub fn everything_for_uid(uid: u32) -> Self {
-        let rule = format!("uid={uid}");
-        Self { subject: Subject::Uid(uid), grant: Arc::new(Grant::of_everything(&rule)) }
+        format!("uid={uid}").parse().expect("a user without options is a rule")
     }
 }
 
@@ -108,9 +107,16 @@ impl FromStr for Rule {
         }
 
         // The other options restrict only pods. They would not keep the labels and annotations of namespaces
-        // and the Node from a caller, so a rule with any option must name that method.
-        if !given.is_empty() && !given.contains("methods") {
+        // and the Node from a caller, so a rule with any of them must name that method.
+        let has_restriction = given.iter().any(|name| *name != "resources");
+        if has_restriction && !given.contains("methods") {
             grant.operations = Operation::ON_PODS.into();
+        }
+
+        // Whole objects show more than the stream of metadata does, so all other callers must ask for them.
+        let is_restricted = !grant.is_unrestricted() || !grant.allows(Operation::Metadata);
+        if subject == Subject::Uid(0) && !is_restricted && !given.contains("resources") {
+            grant.resources = ClusterResource::ALL.into();
         }
         Ok(Self { subject, grant: Arc::new(grant) })
     }
@@ -138,6 +144,7 @@ fn restrict(grant: &mut Grant, name: &str, value: &str) -> Result<(), String> {
             grant.visible_fields = grant.visible_fields.intersection(&without_copies(&fields(value)?))
         }
         "namespaces" => grant.namespaces = Some(namespaces(value)?),
+        "resources" => grant.resources = resources(value)?,
         "profile" => {
             grant.visible_fields =
                 grant.visible_fields.intersection(value.parse::<Profile>()?.visible_fields());
@@ -197,6 +204,14 @@ fn operations(text: &str) -> Result<BTreeSet<Operation>, String> {
     text.split('+').map(find).collect()
 }
 
+fn resources(text: &str) -> Result<BTreeSet<ClusterResource>, String> {
+    let find = |name: &str| {
+        let resource = ClusterResource::ALL.into_iter().find(|resource| resource.as_str() == name);
+        resource.ok_or_else(|| format!("{name:?} is neither namespaces nor nodes; each rule has the pods"))
+    };
+    text.split('+').map(find).collect()
+}
+
 fn fields(text: &str) -> Result<Mask, String> {
     if text.is_empty() {
         return Err("no field is named".to_owned());
@@ -245,6 +260,34 @@ mod tests {
         assert_eq!(grant.visible_fields, Mask::parse("metadata.name,metadata.labels.`x+y,z`").unwrap());
         assert!(!grant.is_unrestricted());
         assert!(self::rule("uid=7,fields=*").grant.is_unrestricted());
+    }
+
+    #[test]
+    fn only_root_without_a_restriction_has_resources_that_its_rule_does_not_name() {
+        let names =
+            |rule: Rule| rule.grant.resources.iter().map(|it| it.as_str()).collect::<Vec<_>>().join("+");
+        for (text, expected) in [
+            ("uid=0", "namespaces+nodes"),
+            ("uid=0,methods=list+get+watch+lookup+metadata", "namespaces+nodes"),
+            ("uid=0,resources=nodes", "nodes"),
+            ("uid=0,profile=no-env", ""),
+            ("uid=0,methods=list+get+watch+lookup", ""),
+            ("uid=0,methods=list+get+watch+lookup+metadata,namespaces=shop", ""),
+            ("uid=7", ""),
+            ("gid=0", ""),
+            ("unknown", ""),
+            ("serviceaccount=shop/web", ""),
+            ("uid=7,fields=metadata.name,spec,resources=nodes+namespaces", "namespaces+nodes"),
+        ] {
+            assert_eq!(names(rule(text)), expected, "{text}");
+        }
+        assert_eq!([0, 7].map(Rule::everything_for_uid).map(names), ["namespaces+nodes", ""]);
+    }
+
+    #[test]
+    fn resources_take_no_method_away() {
+        assert_eq!(rule("uid=7,resources=nodes").grant.operations, Operation::ALL.into());
+        assert_eq!(rule("uid=7,resources=nodes,profile=no-env").grant.operations, Operation::ON_PODS.into());
     }
 
     #[test]
@@ -317,6 +360,7 @@ mod tests {
             ("uid=0,fields=", "fields=", "no field is named"),
             ("uid=0,namespaces=a+", "namespaces=a+", "not the name of a namespace"),
             ("uid=0,profile=none", "profile=none", "the profiles are redacted and no-env"),
+            ("uid=0,resources=pods", "resources=pods", "neither namespaces nor nodes"),
             ("uid=0,methods=get,methods=list", "methods=list", "given twice"),
         ] {
             let error = text.parse::<Rule>().unwrap_err();

@@ -136,9 +136,10 @@ pub struct ServeArgs {
     pub(super) socket_group: Option<SocketGroup>,
     /// Access rule. It begins with the callers: `uid=N`, `gid=N`, `namespace=NS`, `serviceaccount=NS/NAME`,
     /// `pod-uid=UID` or `unknown`. Then it can limit them: `,methods=list+get+watch+lookup+metadata`,
-    /// `,fields=a.b+c.d`, `,namespaces=a+b`, `,profile=no-env`. Repeat the flag for more rules, or separate
-    /// them by `;`. The first rule that matches a caller applies. With a rule, root needs one, too: `uid=0`
-    /// [default: `uid=0` and the server's own user]
+    /// `,fields=a.b+c.d`, `,namespaces=a+b`, `,profile=redacted` or `no-env`. With
+    /// `,resources=namespaces+nodes`, they also get these at the Kubernetes API. Repeat the flag for more
+    /// rules, or separate them by `;`. The first rule that matches a caller applies. With a rule, root needs
+    /// one, too: `uid=0` [default: `uid=0` and the server's own user]
     #[arg(long, env = "PODS_API_ALLOW", value_delimiter = ';', value_name = "RULE", help_heading = ACCESS,
           value_parser = parse_rule)]
     pub(super) allow: Vec<Rule>,
