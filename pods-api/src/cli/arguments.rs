@@ -2,7 +2,6 @@
 //! `pods-api -n kube-system get pods`, and switches with a value, as in `--no-headers=true`.
 
 use std::ffi::{OsStr, OsString};
-use std::time::Duration;
 
 /// Flags that are accepted before the command. Each takes a value.
 const EARLY_FLAGS: [&str; 4] = ["--socket", "--request-timeout", "--namespace", "-n"];
@@ -61,16 +60,6 @@ pub fn advice_for_several_processes(arguments: &[OsString]) -> Option<&'static s
         .then_some("look up one process at a time; pidof -s prints only one PID")
 }
 
-/// Parses a duration such as `500ms` or `1m30s`. As in kubectl, a number without a unit means seconds.
-pub(super) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    if let Ok(seconds) = text.parse::<u32>() {
-        return Ok(Duration::from_secs(seconds.into()));
-    }
-    let parsed: jiff::SignedDuration =
-        text.parse().map_err(|_| "not a duration; give one like 500ms, 5s or 1m")?;
-    parsed.try_into().map_err(|_| "a duration cannot be negative")
-}
-
 /// Returns a switch without `=true`, and `None` for one with `=false`.
 fn without_switch_value(argument: OsString) -> Option<OsString> {
     match argument.to_str().and_then(|text| text.split_once('=')) {
@@ -98,14 +87,6 @@ fn early_flag_length(argument: &OsStr) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn duration_is_in_seconds_by_default_and_not_negative() {
-        assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(parse_duration("1m30s"), Ok(Duration::from_secs(90)));
-        assert_eq!(parse_duration("5"), Ok(Duration::from_secs(5)));
-        assert!(parse_duration("-5s").is_err());
-    }
 
     #[test]
     fn command_lines_of_kubectl_are_accepted() {

@@ -6,7 +6,6 @@ use clap::Args;
 use tokio::time::timeout;
 
 use super::ServerAddress;
-use super::arguments::parse_duration;
 use super::changes::{print_container_changes, print_pod_changes};
 use super::completion::{output_format, resource_or_pod};
 use super::connect::{connect, connect_to_pods_api, wait_for_default_server};
@@ -24,6 +23,7 @@ use super::sort::sort_by;
 use super::status::note_failing_sources;
 use super::watches::watches;
 use crate::pod::Namespace;
+use crate::util::durations::parse_duration;
 use crate::wire::Mask;
 
 const EXAMPLES: &str = "\

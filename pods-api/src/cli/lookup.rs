@@ -18,7 +18,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::ServerAddress;
-use super::arguments::parse_duration;
 use super::completion::{namespace, output_format};
 use super::connect::{MESSAGE_LIMIT, across_restarts, connect_to_pods_api, paced_call, wait_until_ready};
 use super::container_stream::ContainerFeed;
@@ -31,6 +30,7 @@ use super::pods::{ShownPod, full_name, note_hidden_namespaces, own_grant, pods_n
 use super::status::note_failing_sources;
 use crate::columns::{HIDDEN, NONE, Shown};
 use crate::config::DEFAULT_SOCKET;
+use crate::util::durations::parse_duration;
 use crate::wire::{Mask, without_scheme};
 
 /// The longest time for which a server waits in one call.

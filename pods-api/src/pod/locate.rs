@@ -29,6 +29,8 @@ pub enum Located {
     NotYet(String),
     /// The key belongs to no pod and never will, with the reason.
     Never(String),
+    /// The key certainly belongs to the host, with the reason. Only a process can still enter a pod.
+    Host(String),
 }
 
 /// Finds pods by what the kernel knows of them. May read `/proc`, and does not block otherwise.

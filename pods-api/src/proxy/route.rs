@@ -134,8 +134,8 @@ fn under_rule(target: &RequestTarget) -> Option<Route> {
         return Some(refusal("the kubelet would not apply it; ask pods-api for /pods"));
     }
 
-    // Besides the resource, there is the path `/pods`, as at the kubelet.
-    let is_for_pods = path.resource == "pods" || path.text == "pods";
+    // Besides the resource, there are the paths `/pods`, as at the kubelet, and `/lookup`.
+    let is_for_pods = path.resource == "pods" || path.text == "pods" || path.text == "lookup";
     if !is_for_pods {
         return None;
     }

@@ -18,7 +18,6 @@ use crate::access::testing::NoProcesses;
 use crate::access::{Policy, Shares};
 use crate::api::kubernetes::PodTimeline;
 use crate::api::kubernetes::answer::KubernetesApi;
-use crate::api::kubernetes::publications::WatchNotifier;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::apiserver::{ApiServerError, Requests, encode};
@@ -92,8 +91,7 @@ impl AgentProxy {
         // sees the stored pods. With its high revision, each resource version of a server is recognized as
         // one of pods-api.
         let (timeline, _) = PodTimeline::new(MAX_REVISION);
-        let api =
-            KubernetesApi { service, timeline, notifier: WatchNotifier::new(), requests: Arc::default() };
+        let api = KubernetesApi::new(service, timeline);
 
         let callers = CallerPods { writer, known: VecDeque::new(), failures: HashMap::new() };
         self.cache.send_replace(CacheState::Missing);

@@ -213,7 +213,7 @@ impl Service {
     pub fn admit_http(&self, caller: &Caller, kind: CallKind) -> Result<(), Refusal> {
         let class = match kind {
             CallKind::List => RateClass::HttpLists,
-            CallKind::Watch => RateClass::Watches,
+            CallKind::Watch | CallKind::Lookup => kind.rate_class(),
             _ => RateClass::HttpGets,
         };
         self.admit_as(caller, kind, class)

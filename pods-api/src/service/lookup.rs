@@ -23,8 +23,10 @@ use crate::wire::Mask;
 const MAX_CANDIDATES: usize = 3;
 
 /// A pod that a lookup has found.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub struct FoundPod {
+    /// The whole pod, for a protocol that has its own encoding. It must apply the same fields.
+    pub(crate) record: Arc<Record>,
     /// The encoded pod, with the fields that the caller requested and may see.
     pub pod: Bytes,
     /// The container that the key identifies. `None` if it identifies none, or if the caller may not see its
@@ -91,9 +93,9 @@ impl Search<'_> {
             Located::Found(location) => self.find_location(key, &location),
             // The reason can describe processes and cgroups outside of the namespaces that this caller may
             // see.
-            Located::NotYet(_) | Located::Never(_) if !self.sees_all_namespaces() => {
-                Err(not_yet(format!("{} not found", key.subject())))
-            }
+            _ if !self.sees_all_namespaces() => Err(not_yet(format!("{} not found", key.subject()))),
+            Located::Host(reason) if key.is_process() => Err(LookupError::NotYet(Refusal::OfHost(reason))),
+            Located::Host(reason) => Err(LookupError::Final(Refusal::OfHost(reason))),
             Located::NotYet(reason) => Err(not_yet(reason)),
             Located::Never(reason) => Err(never(reason)),
         }
@@ -122,6 +124,8 @@ impl Search<'_> {
                 Some(_) => Err(hidden()),
                 None => Err(pod_unknown()),
             },
+            Located::Host(_) if !self.sees_all_namespaces() => Err(hidden()),
+            Located::Host(reason) => Err(LookupError::Final(Refusal::OfHost(reason))),
             Located::Never(reason) => {
                 let may_see_reason = reason.starts_with(UNKNOWN_CGROUP) || self.sees_all_namespaces();
                 if may_see_reason { Err(never(reason)) } else { Err(hidden()) }
@@ -322,7 +326,7 @@ impl Search<'_> {
     }
 
     /// Describes a pod, and the `container` or sandbox that has led to it, as far as the caller may see them.
-    fn found_pod(&self, record: &Record, container: Option<&ContainerId>, is_deleted: bool) -> FoundPod {
+    fn found_pod(&self, record: &Arc<Record>, container: Option<&ContainerId>, is_deleted: bool) -> FoundPod {
         let reported = container.and_then(|id| record.containers().iter().find(|known| known.id == *id));
         // A sandbox is not a container of the pod. The runtime creates it first. So while the pod has no
         // known ID, assume that an unknown one is the sandbox.
@@ -340,6 +344,7 @@ impl Search<'_> {
         let may_see_name = may_see_id && may_see("status.containerStatuses.name");
 
         FoundPod {
+            record: record.clone(),
             pod: record.projection(self.fields),
             container_id: if may_see_id && !is_sandbox { container.cloned() } else { None },
             container_name: if may_see_name { reported.and_then(|it| it.name.clone()) } else { None },

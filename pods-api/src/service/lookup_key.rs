@@ -3,6 +3,10 @@
 use std::net::IpAddr;
 
 use crate::pod::{CgroupId, Namespace, Pid, PodName};
+use crate::wire::without_scheme;
+
+/// The longest valid container ID and cgroup path.
+const MAX_KEY_BYTES: usize = 4096;
 
 /// The length of the UID that the kubelet gives to a static pod. A UID from the API server has 36 characters.
 const STATIC_UID_CHARS: usize = 32;
@@ -24,6 +28,42 @@ pub enum LookupKey {
     CgroupPath(String),
     /// The kernel's ID of a cgroup of the pod.
     Cgroup(CgroupId),
+}
+
+/// Each constructor checks a value of a request. Its error is the rest of a sentence that begins with the
+/// name of the field, which differs between the protocols.
+impl LookupKey {
+    /// An empty namespace means `default`.
+    pub(crate) fn of_name(namespace: &str, name: &str) -> Result<Self, String> {
+        if name.is_empty() {
+            return Err("is empty".to_owned());
+        }
+        let namespace = if namespace.is_empty() { "default" } else { namespace };
+        Ok(Self::Name(namespace.into(), name.into()))
+    }
+
+    pub(crate) fn of_address(text: &str) -> Result<Self, String> {
+        let address: IpAddr = text.parse().map_err(|_| format!("{text:?} is not an IP address"))?;
+        // Sockets for both versions of IP show `::ffff:10.0.0.7`.
+        Ok(Self::Ip(address.to_canonical()))
+    }
+
+    pub(crate) fn of_container(id: &str) -> Result<Self, String> {
+        bounded(without_scheme(id)).map(Self::Container)
+    }
+
+    pub(crate) fn of_process(number: i32) -> Result<Self, String> {
+        let pid = Pid::new(number).map(Self::Process);
+        pid.ok_or_else(|| format!("{number} is not a process ID; process IDs are greater than 0"))
+    }
+
+    pub(crate) fn of_cgroup_path(path: &str) -> Result<Self, String> {
+        bounded(path).map(Self::CgroupPath)
+    }
+
+    pub(crate) fn of_cgroup(id: u64) -> Result<Self, String> {
+        if id == 0 { Err("is 0".to_owned()) } else { Ok(Self::Cgroup(CgroupId(id))) }
+    }
 }
 
 impl LookupKey {
@@ -70,5 +110,13 @@ impl LookupKey {
             }
             _ => "",
         }
+    }
+}
+
+fn bounded(text: &str) -> Result<String, String> {
+    match text.len() {
+        0 => Err("is empty".to_owned()),
+        1..=MAX_KEY_BYTES => Ok(text.to_owned()),
+        _ => Err("is too long".to_owned()),
     }
 }

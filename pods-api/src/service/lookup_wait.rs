@@ -15,7 +15,7 @@ use super::refusal::Refusal;
 use crate::access::{Resource, Share};
 
 /// The longest wait.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// The longest wait for the name of a new container. It is short, because a cgroup that is no container never
 /// gets one.

@@ -28,6 +28,7 @@ pub use connection_share::ConnectionShare;
 pub use lookup::FoundPod;
 pub use lookup_key::LookupKey;
 pub use lookup_wait::Lookups;
+pub(crate) use lookup_wait::MAX_WAIT as MAX_LOOKUP_WAIT;
 pub use open_lists::OpenLists;
 pub(crate) use open_lists::{ListEnded, ListItem, OpenList};
 pub use reader::{PodReader, Selection, VisibleFields, VisiblePods, WatchRequest};

@@ -27,6 +27,9 @@ pub enum Refusal {
     /// The caller may see no such pod.
     #[error("{0}")]
     NotFound(String),
+    /// The key of a lookup certainly belongs to no pod, but to the host.
+    #[error("{0}")]
+    OfHost(String),
     /// Several pods match, and the call is about one.
     #[error("{0}")]
     Ambiguous(String),
@@ -46,6 +49,16 @@ impl Refusal {
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::RateLimited(limited) => Some(limited.retry_after),
+            _ => None,
+        }
+    }
+
+    /// Why a lookup has found no pod, as a word that programs can compare. `None` if it has not searched.
+    pub(crate) fn lookup_reason(&self) -> Option<&'static str> {
+        match self {
+            Self::OfHost(_) => Some("HOST"),
+            Self::NotFound(_) => Some("UNKNOWN"),
+            Self::Ambiguous(_) => Some("SHARED"),
             _ => None,
         }
     }

@@ -1,7 +1,17 @@
 //! Formats durations as kubectl prints them, such as `5m` or `2d3h`, for tables and for the state of the
-//! server.
+//! server. Parses those that users give.
 
 use std::time::{Duration, Instant};
+
+/// Parses a duration such as `500ms` or `1m30s`. As in kubectl, a number without a unit means seconds.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    if let Ok(seconds) = text.parse::<u32>() {
+        return Ok(Duration::from_secs(seconds.into()));
+    }
+    let parsed: jiff::SignedDuration =
+        text.parse().map_err(|_| "not a duration; give one like 500ms, 5s or 1m")?;
+    parsed.try_into().map_err(|_| "a duration cannot be negative")
+}
 
 /// Formats a duration in one or two units. Longer durations get larger units.
 pub(crate) fn format_duration(seconds: i64) -> String {
@@ -64,6 +74,14 @@ fn whole_seconds(duration: Duration) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn duration_is_in_seconds_by_default_and_not_negative() {
+        assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse_duration("1m30s"), Ok(Duration::from_secs(90)));
+        assert_eq!(parse_duration("5"), Ok(Duration::from_secs(5)));
+        assert!(parse_duration("-5s").is_err());
+    }
 
     #[test]
     fn next_attempt_is_announced_until_it_begins() {

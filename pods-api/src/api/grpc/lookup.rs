@@ -4,7 +4,6 @@
 //! on the control thread continues the others: those that can wait, invalid ones, and those for a process
 //! that only `/proc` shows.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use pods_api_proto::podsapi::v1::lookup_request::Key;
@@ -17,53 +16,30 @@ use super::options::LastMask;
 use super::pods::PodsResponse;
 use super::status::Status;
 use crate::net::transport::WorkBudget;
-use crate::pod::{CgroupId, Pid};
-use crate::service::{FoundPod, LookupKey, PodReader};
-use crate::wire::without_scheme;
-
-/// The longest valid container ID and cgroup path.
-const MAX_KEY_BYTES: usize = 4096;
+use crate::service::{FoundPod, LookupKey, PodReader, Refusal};
 
 /// Reads the key of a request.
 pub(super) fn key_of(key: Option<Key>) -> Result<LookupKey, Status> {
-    match key {
-        None => Err(Status::invalid_argument(
+    let Some(key) = key else {
+        return Err(Status::invalid_argument(
             "no key is set; set one of pod_uid, name, container_id, pid, cgroup_path, cgroup_id, pod_ip",
-        )),
-        Some(Key::PodUid(uid)) => Ok(LookupKey::Uid(uid)),
-        Some(Key::Name(NamespacedName { name, .. })) if name.is_empty() => {
-            Err(Status::invalid_argument("name.name is empty"))
-        }
-        Some(Key::Name(NamespacedName { namespace, name })) => {
-            let namespace = if namespace.is_empty() { "default".to_owned() } else { namespace };
-            Ok(LookupKey::Name(namespace.into(), name.into()))
-        }
-        Some(Key::PodIp(text)) => match text.parse::<IpAddr>() {
-            // Sockets for both versions of IP show `::ffff:10.0.0.7`.
-            Ok(ip) => Ok(LookupKey::Ip(ip.to_canonical())),
-            Err(_) => Err(Status::invalid_argument(format!("pod_ip {text:?} is not an IP address"))),
-        },
-        Some(Key::ContainerId(id)) => match without_scheme(&id) {
-            "" => Err(Status::invalid_argument("container_id is empty")),
-            id if id.len() > MAX_KEY_BYTES => Err(Status::invalid_argument("container_id is too long")),
-            id => Ok(LookupKey::Container(id.to_owned())),
-        },
-        Some(Key::Pid(number)) => match Pid::new(number) {
-            Some(pid) => Ok(LookupKey::Process(pid)),
-            None => Err(Status::invalid_argument(format!(
-                "pid {number} is not a process ID; process IDs are greater than 0"
-            ))),
-        },
-        Some(Key::CgroupPath(path)) if path.is_empty() => {
-            Err(Status::invalid_argument("cgroup_path is empty"))
-        }
-        Some(Key::CgroupPath(path)) if path.len() > MAX_KEY_BYTES => {
-            Err(Status::invalid_argument("cgroup_path is too long"))
-        }
-        Some(Key::CgroupPath(path)) => Ok(LookupKey::CgroupPath(path)),
-        Some(Key::CgroupId(0)) => Err(Status::invalid_argument("cgroup_id is 0")),
-        Some(Key::CgroupId(id)) => Ok(LookupKey::Cgroup(CgroupId(id))),
-    }
+        ));
+    };
+    let (field, key) = match key {
+        Key::PodUid(uid) => return Ok(LookupKey::Uid(uid)),
+        Key::Name(NamespacedName { namespace, name }) => ("name.name", LookupKey::of_name(&namespace, &name)),
+        Key::PodIp(text) => ("pod_ip", LookupKey::of_address(&text)),
+        Key::ContainerId(id) => ("container_id", LookupKey::of_container(&id)),
+        Key::Pid(number) => ("pid", LookupKey::of_process(number)),
+        Key::CgroupPath(path) => ("cgroup_path", LookupKey::of_cgroup_path(&path)),
+        Key::CgroupId(id) => ("cgroup_id", LookupKey::of_cgroup(id)),
+    };
+    key.map_err(|problem| Status::invalid_argument(format!("{field} {problem}")))
+}
+
+/// The status of a lookup that has failed, with the reason for programs.
+pub(super) fn failure(refusal: Refusal) -> Status {
+    Status { reason: refusal.lookup_reason(), ..refusal.into() }
 }
 
 /// Reads how long the call may wait.
@@ -95,7 +71,7 @@ pub(super) fn answer_at_once(
             let parts = std::iter::once(message::encode(&response(found))).collect();
             Some(Ok(PodsResponse { revision: None, parts }))
         }
-        Err(refusal) => Some(Err(refusal.into())),
+        Err(refusal) => Some(Err(failure(refusal))),
     }
 }
 
@@ -124,7 +100,7 @@ mod tests {
             Some(Key::Name(named(""))),
             Some(Key::PodIp("10.0.0".into())),
             Some(Key::ContainerId("containerd://".into())),
-            Some(Key::ContainerId("a".repeat(MAX_KEY_BYTES + 1))),
+            Some(Key::ContainerId("a".repeat(4097))),
             Some(Key::Pid(0)),
             Some(Key::Pid(-1)),
             Some(Key::CgroupPath(String::new())),

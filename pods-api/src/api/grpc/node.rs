@@ -63,7 +63,8 @@ impl NodeService {
             biased;
             found = self.lookups.find(reader, &key, &fields, wait) => found,
             () = self.ending.cancelled() => Err(Refusal::ShuttingDown),
-        }?;
+        };
+        let found = found.map_err(lookup::failure)?;
 
         // The pod counts in the caller's share until the connection has taken the answer.
         let mut counted = caller.share.take_none(Resource::Bytes);

@@ -1,5 +1,6 @@
 //! gRPC statuses: codes, messages and details, and their encoding in trailers.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -40,20 +41,23 @@ pub(super) struct Status {
     pub(super) message: String,
     /// After which time the client can retry the call (google.rpc.RetryInfo).
     pub(super) retry_after: Option<Duration>,
+    /// Why a lookup has found no pod (google.rpc.ErrorInfo).
+    pub(super) reason: Option<&'static str>,
 }
 
 impl Status {
     pub(super) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), retry_after: None }
+        Self { code, message: message.into(), retry_after: None, reason: None }
     }
 
     pub(super) fn invalid_argument(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, message)
     }
 
-    /// The message, truncated to [`MAX_MESSAGE_BYTES`].
+    /// The message, truncated to [`MAX_MESSAGE_BYTES`], or to half of that if the details repeat it.
     pub(super) fn short_message(&self) -> &str {
-        &self.message[..self.message.floor_char_boundary(MAX_MESSAGE_BYTES)]
+        let max_bytes = if self.has_details() { MAX_MESSAGE_BYTES / 2 } else { MAX_MESSAGE_BYTES };
+        &self.message[..self.message.floor_char_boundary(max_bytes)]
     }
 
     /// The value of `grpc-message`: the message with bytes outside 0x20..=0x7e and `%` percent-encoded.
@@ -63,8 +67,21 @@ impl Status {
 
     /// `grpc-status-details-bin` before base64: a google.rpc.Status. `None` if there are no details.
     pub(super) fn details(&self) -> Option<Vec<u8>> {
-        let details = ErrorDetails::with_retry_info(Some(self.retry_after?));
-        Some(tonic::Status::with_error_details(self.code, &self.message, details).details().to_vec())
+        if !self.has_details() {
+            return None;
+        }
+        let mut details = ErrorDetails::new();
+        if self.retry_after.is_some() {
+            details.set_retry_info(self.retry_after);
+        }
+        if let Some(reason) = self.reason {
+            details.set_error_info(reason, ERROR_DOMAIN, HashMap::new());
+        }
+        Some(tonic::Status::with_error_details(self.code, self.short_message(), details).details().to_vec())
+    }
+
+    fn has_details(&self) -> bool {
+        self.retry_after.is_some() || self.reason.is_some()
     }
 }
 
@@ -83,12 +100,15 @@ impl From<Refusal> for Status {
             Refusal::UnknownPod(_) | Refusal::Ambiguous(_) => Code::FailedPrecondition,
             Refusal::Forbidden(_) => Code::PermissionDenied,
             Refusal::RateLimited(_) | Refusal::Exhausted(_) => Code::ResourceExhausted,
-            Refusal::NotFound(_) => Code::NotFound,
+            Refusal::NotFound(_) | Refusal::OfHost(_) => Code::NotFound,
             Refusal::ShuttingDown => Code::Unavailable,
         };
         Self { retry_after: refusal.retry_after(), ..Self::new(code, refusal.to_string()) }
     }
 }
+
+/// The domain of the reasons in google.rpc.ErrorInfo.
+const ERROR_DOMAIN: &str = "pods-api";
 
 /// Longer messages are truncated, because clients reject header sections of more than 8 KiB. A message can
 /// quote a request, and percent-encoding can triple its length.
@@ -132,6 +152,17 @@ mod tests {
     fn long_messages_are_truncated() {
         let status = Status::new(Code::InvalidArgument, "é".repeat(5000));
         assert_eq!(status.encoded_message(), "%C3%A9".repeat(1024));
+    }
+
+    #[test]
+    fn reason_becomes_error_info_and_fits_into_the_header_section() {
+        let status = Status { reason: Some("HOST"), ..Status::new(Code::NotFound, "é".repeat(5000)) };
+        let details = status.details().unwrap();
+        assert!(status.encoded_message().len() + encode_bin(&details).len() < 7 << 10);
+        let received = tonic::Status::with_details(Code::NotFound, "", details.into());
+        let info = received.get_details_error_info().unwrap();
+        assert_eq!((&*info.reason, &*info.domain), ("HOST", "pods-api"));
+        assert!(received.get_details_retry_info().is_none());
     }
 
     #[test]

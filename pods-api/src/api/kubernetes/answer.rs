@@ -17,6 +17,7 @@ use super::discovery;
 use super::form::{Encoding, Form};
 use super::format::PodFormat;
 use super::list::PodList;
+use super::lookup::LookupState;
 use super::mirrors::Mirrors;
 use super::open_watch::{OpenWatch, WatchDescription};
 use super::options::{ListOptions, StartAt, WatchParameters};
@@ -33,7 +34,7 @@ use crate::service::{Caller, PodReader, Refusal, Selection, Service};
 use crate::wire::Mask;
 
 /// When a client should repeat a request that the server cannot answer yet.
-const RETRY_SOON: Duration = Duration::from_secs(1);
+pub(super) const RETRY_SOON: Duration = Duration::from_secs(1);
 
 const JSON: &str = "application/json";
 
@@ -44,6 +45,7 @@ pub(crate) struct KubernetesApi {
     pub(crate) timeline: PodTimeline,
     pub(crate) notifier: WatchNotifier,
     pub(crate) requests: Arc<KubernetesRequestCounters>,
+    pub(super) lookups: LookupState,
 }
 
 /// A list with the timer of its request. The pods are encoded while the list is sent, so the timer runs until
@@ -62,20 +64,25 @@ impl Iterator for TimedList {
 }
 
 impl KubernetesApi {
-    /// Answers a request of `caller`. Does not look at the request's body.
-    pub(crate) fn answer<B>(
+    pub(crate) fn new(service: Arc<Service>, timeline: PodTimeline) -> Self {
+        let notifier = WatchNotifier::new();
+        Self { service, timeline, notifier, requests: Arc::default(), lookups: LookupState::default() }
+    }
+
+    /// Answers a request of `caller`. Does not look at the request's body. A request for pods never waits.
+    pub(crate) async fn answer<B: Sync>(
         &self,
         caller: &Caller,
         request: &Request<B>,
         received_at: Instant,
     ) -> Response<Body> {
         let parsed = ApiRequest::parse(request.method(), request.uri());
-        self.answer_with(None, caller, parsed, request, received_at)
+        self.answer_with(None, caller, parsed, request, received_at).await
     }
 
     /// As [`KubernetesApi::answer`]. With `mirrors`, the caller is an agent, and gets pods as the API server
     /// has them.
-    pub(crate) fn answer_with<B>(
+    pub(crate) async fn answer_with<B: Sync>(
         &self,
         mirrors: Option<&Arc<Mirrors>>,
         caller: &Caller,
@@ -96,7 +103,7 @@ impl KubernetesApi {
             (Ok(()), Err(invalid)) => Err(invalid),
             (Ok(()), Ok(parsed)) => {
                 let timer = RequestTimer { requests: self.requests.clone(), kind, received_at };
-                self.try_answer(caller, parsed, request.headers(), mirrors, timer)
+                self.try_answer(caller, parsed, request.headers(), mirrors, timer).await
             }
         };
 
@@ -119,7 +126,7 @@ impl KubernetesApi {
     }
 
     /// Answers an admitted request. The body of a list keeps `timer` running. All other answers drop it here.
-    fn try_answer(
+    async fn try_answer(
         &self,
         caller: &Caller,
         request: ApiRequest,
@@ -137,6 +144,7 @@ impl KubernetesApi {
             ApiRequest::Document(document) => Ok(self.document(document)),
             ApiRequest::Pods(options) => self.pods(caller, *options, headers, mirrors, timer),
             ApiRequest::Pod(key) => self.pod(caller, &key, headers, mirrors),
+            ApiRequest::Lookup(query) => self.look_up(caller, &query, mirrors).await,
             ApiRequest::KubeletPods => {
                 let reader = self.service.reader(caller)?;
                 let selection = reader.selection(Selector::default())?;
@@ -269,7 +277,7 @@ impl KubernetesApi {
         let pod = timeline.newest().pods.get(key).filter(|pod| selection.selects(&pod.record));
         match pod {
             Some(pod) => Ok(response(format.media_type(false), format.body(pod).into())),
-            None => Err(KubernetesStatus::pod_not_found(&key.name)),
+            None => Err(KubernetesStatus::object_not_found("pods", key.name.as_str())),
         }
     }
 }
@@ -282,6 +290,7 @@ impl ApiRequest {
             Self::Pods(_) => RequestKind::List,
             Self::KubeletPods => RequestKind::KubeletPods,
             Self::Pod(_) => RequestKind::Get,
+            Self::Lookup(_) => RequestKind::Lookup,
         }
     }
 }
@@ -297,7 +306,8 @@ impl From<Refusal> for KubernetesStatus {
             | Refusal::RateLimited(_)
             | Refusal::Exhausted(_) => Self::too_many_requests(message, retry_after),
             Refusal::Forbidden(_) => Self::forbidden(message),
-            Refusal::NotFound(_) | Refusal::Ambiguous(_) => Self::not_found(message),
+            Refusal::NotFound(_) | Refusal::OfHost(_) => Self::not_found(message),
+            Refusal::Ambiguous(_) => Self::conflict(message),
             Refusal::Expired(_) => Self::expired(message),
             Refusal::ShuttingDown => Self::unavailable(message),
         }

@@ -58,19 +58,22 @@ pub(super) async fn serve(
 
     // Nobody waits for the lock, because HTTP/1.1 has one request at a time.
     let share = Mutex::new(share);
+    let (api, caller) = (&*api, &caller);
     let answer = |request: Request<Incoming>| {
         let mut share = lock(&share);
         if !share.is_admitted() {
             // The policy may have decided since the connection was opened.
-            api.service.update_connection(&caller, &mut share);
-            current.set(&api.service, caller.clone());
+            api.service.update_connection(caller, &mut share);
+            current.set(&api.service, Arc::clone(caller));
         }
-        let response = match api.service.check_share(&caller, &share) {
-            Ok(()) if stays_open => api.answer(&caller, &request, Instant::now()),
-            Ok(()) => closing(api.answer(&caller, &request, Instant::now())),
-            Err(refusal) => closing(error_response(&KubernetesStatus::from(refusal))),
-        };
-        std::future::ready(response)
+        let checked = api.service.check_share(caller, &share);
+        async move {
+            if let Err(refusal) = checked {
+                return closing(error_response(&KubernetesStatus::from(refusal)));
+            }
+            let response = api.answer(caller, &request, Instant::now()).await;
+            if stays_open { response } else { closing(response) }
+        }
     };
     let idle = if stays_open { IDLE_TIMEOUT } else { REJECTED_IDLE_TIMEOUT };
     tokio::select! {

@@ -21,12 +21,14 @@ pub enum RequestKind {
     Watch,
     /// The kubelet's `/pods`.
     KubeletPods,
+    /// `/lookup`.
+    Lookup,
     /// Everything else: discovery, health, and requests that this server does not serve.
     Other,
 }
 
 impl RequestKind {
-    const ALL: [Self; 5] = [Self::List, Self::Get, Self::Watch, Self::KubeletPods, Self::Other];
+    const ALL: [Self; 6] = [Self::List, Self::Get, Self::Watch, Self::KubeletPods, Self::Lookup, Self::Other];
 
     /// The label's value.
     #[must_use]
@@ -36,6 +38,7 @@ impl RequestKind {
             Self::Get => "get",
             Self::Watch => "watch",
             Self::KubeletPods => "kubelet_pods",
+            Self::Lookup => "lookup",
             Self::Other => "other",
         }
     }
@@ -45,6 +48,7 @@ impl RequestKind {
             Self::List | Self::KubeletPods => CallKind::List,
             Self::Get => CallKind::Get,
             Self::Watch => CallKind::Watch,
+            Self::Lookup => CallKind::Lookup,
             Self::Other => CallKind::Other,
         }
     }

@@ -16,6 +16,8 @@ mod discovery;
 pub(crate) mod form;
 pub(crate) mod format;
 mod list;
+mod lookup;
+mod lookup_query;
 mod metadata;
 pub(crate) mod mirrors;
 pub(crate) mod network;

@@ -5,6 +5,7 @@
 
 use tokio::sync::Notify;
 use tokio::sync::watch::{Receiver, Sender};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::timeline::PodTimeline;
 
@@ -15,6 +16,8 @@ pub(crate) struct WatchNotifier {
     watches: Sender<bool>,
     /// Notified for each new watch. The relay waits for it while there is none.
     subscription: Notify,
+    /// Cancelled once the server stops, for the requests that wait for something else than the timeline.
+    closed: CancellationToken,
 }
 
 /// Waits for publications, for one watch.
@@ -23,7 +26,7 @@ pub(crate) struct Publications(Receiver<bool>);
 
 impl WatchNotifier {
     pub(crate) fn new() -> Self {
-        Self { watches: Sender::new(true), subscription: Notify::new() }
+        Self { watches: Sender::new(true), subscription: Notify::new(), closed: CancellationToken::new() }
     }
 
     /// Wakes the watches after each publication of the timeline. Never returns.
@@ -42,6 +45,12 @@ impl WatchNotifier {
     /// Ends all watches, including watches that are opened later.
     pub(crate) fn close(&self) {
         self.watches.send_replace(false);
+        self.closed.cancel();
+    }
+
+    /// Completes when the watches must end. Publications do not wake it.
+    pub(super) fn closed(&self) -> WaitForCancellationFutureOwned {
+        self.closed.clone().cancelled_owned()
     }
 
     /// Checks a condition now and after each publication. Returns when it holds, or the server stops.

@@ -2,6 +2,7 @@
 
 use http::{Method, Uri};
 
+use super::lookup_query::LookupQuery;
 use super::options::ListOptions;
 use super::status::KubernetesStatus;
 use super::timeline::PodKey;
@@ -17,6 +18,8 @@ pub(crate) enum ApiRequest {
     Pod(PodKey),
     /// The list of the kubelet's read-only port.
     KubeletPods,
+    /// The pod of a process, an address or another key.
+    Lookup(LookupQuery),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +109,7 @@ impl ApiRequest {
         };
         match segments {
             ["pods"] => Ok(Self::KubeletPods),
+            ["lookup"] => LookupQuery::parse(uri).map(Self::Lookup),
             ["api", "v1", "pods"] => of_pods(None, None, false),
             ["api", "v1", "namespaces", namespace, "pods"] => of_pods(Some(namespace), None, false),
             // The subresource `status` is the whole pod.
@@ -142,7 +146,7 @@ impl Document {
 /// The answer for another method than GET.
 fn refuse_write(segments: &[&str]) -> KubernetesStatus {
     match segments {
-        ["pods"] | ["api", "v1", "pods", ..] | ["api", "v1", "namespaces", _, "pods", ..] => {
+        ["pods" | "lookup"] | ["api", "v1", "pods", ..] | ["api", "v1", "namespaces", _, "pods", ..] => {
             KubernetesStatus::method_not_allowed()
         }
         _ => refuse(segments),
@@ -238,6 +242,7 @@ mod tests {
             (Method::POST, "/api/v1/namespaces/shop/pods/web/eviction", 405),
             (Method::PATCH, "/api/v1/namespaces/shop/pods/web/status", 405),
             (Method::POST, "/version", 405),
+            (Method::POST, "/lookup?pid=1", 405),
             (Method::GET, "/api/v1/pods?fieldSelector=spec.nope%3D1", 400),
         ] {
             assert_eq!(parse(&method, target), Err(code), "{method} {target}");

@@ -16,7 +16,6 @@ use super::answer::KubernetesApi;
 use super::connection;
 use super::counters::KubernetesRequestCounters;
 use super::network::{AddressStatus, NetworkAddress};
-use super::publications::WatchNotifier;
 use super::timeline::PodTimeline;
 use crate::net::transport::{BindError, Listener, Rebound};
 use crate::service::Service;
@@ -77,9 +76,8 @@ impl KubernetesServer {
         let (guard, accepting) = crossbeam::channel::bounded(0);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
-        let requests = Arc::<KubernetesRequestCounters>::default();
-        let notifier = WatchNotifier::new();
-        let api = Arc::new(KubernetesApi { service, timeline, notifier, requests: requests.clone() });
+        let api = Arc::new(KubernetesApi::new(service, timeline));
+        let requests = api.requests.clone();
         let statuses = addresses.iter().map(|address| address.status().clone()).collect();
 
         let handle = runtime.handle().clone();

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::pod::PodName;
-
 /// An error response. Clients decide by `code` and `reason` whether to retry, list again or give up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KubernetesStatus {
@@ -14,13 +12,21 @@ pub(crate) struct KubernetesStatus {
     pub(crate) message: String,
     /// When the same request can succeed.
     pub(crate) retry_after: Option<Duration>,
-    /// The pod that does not exist.
-    missing_pod: Option<PodName>,
+    details: Option<Box<StatusDetails>>,
+}
+
+/// What programs can read of a failure, beside its code.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum StatusDetails {
+    /// The object that does not exist.
+    Missing { resource: &'static str, name: String },
+    /// Why a lookup has found no pod.
+    Cause(&'static str),
 }
 
 impl KubernetesStatus {
     fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
-        Self { code, reason, message: message.into(), retry_after: None, missing_pod: None }
+        Self { code, reason, message: message.into(), retry_after: None, details: None }
     }
 
     pub(crate) fn bad_request(message: impl Into<String>) -> Self {
@@ -41,8 +47,19 @@ impl KubernetesStatus {
     }
 
     /// Clients distinguish this from an unknown path by the details.
-    pub(crate) fn pod_not_found(name: &PodName) -> Self {
-        Self { missing_pod: Some(name.clone()), ..Self::not_found(format!("pods {name:?} not found")) }
+    pub(crate) fn object_not_found(resource: &'static str, name: &str) -> Self {
+        let details = Some(Box::new(StatusDetails::Missing { resource, name: name.to_owned() }));
+        Self { details, ..Self::not_found(format!("{resource} {name:?} not found")) }
+    }
+
+    /// Several pods match, and the request is about one.
+    pub(super) fn conflict(message: impl Into<String>) -> Self {
+        Self::new(409, "Conflict", message)
+    }
+
+    /// Adds the reason for which a lookup has found no pod.
+    pub(super) fn with_cause(self, reason: &'static str) -> Self {
+        Self { details: Some(Box::new(StatusDetails::Cause(reason))), ..self }
     }
 
     pub(crate) fn method_not_allowed() -> Self {
@@ -99,8 +116,11 @@ impl KubernetesStatus {
         if let Some(seconds) = self.retry_after_seconds() {
             status["details"] = json!({"retryAfterSeconds": seconds});
         }
-        if let Some(name) = &self.missing_pod {
-            status["details"] = json!({"name": name.as_str(), "kind": "pods"});
+        if let Some(details) = &self.details {
+            status["details"] = match &**details {
+                StatusDetails::Missing { resource, name } => json!({"name": name, "kind": resource}),
+                StatusDetails::Cause(reason) => json!({"causes": [{"reason": reason}]}),
+            };
         }
         status
     }

@@ -196,7 +196,9 @@ impl Exchange<'_> {
         // `answer_with` counts the request in the metrics.
         self.is_counted = true;
         self.place = AnswerPlace::Here;
-        self.api.answer_with(Some(&self.proxy.mirrors), self.caller, request, &self.request, self.received_at)
+        self.api
+            .answer_with(Some(&self.proxy.mirrors), self.caller, request, &self.request, self.received_at)
+            .await
     }
 
     /// Whether agents get a pod of this name, now or at the version from which the request continues. An

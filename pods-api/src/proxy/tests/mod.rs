@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::*;
 use crate::access::testing::NoProcesses;
 use crate::access::{Peer, Policy, RateConfig, ResourceLimits, Shares};
-use crate::api::kubernetes::publications::WatchNotifier;
 use crate::api::kubernetes::timeline::{PodTimeline, Recorder};
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::api::kubernetes::tokens::testing::TokenIssuer;
@@ -260,13 +259,7 @@ fn cache(first_revision: Revision) -> (Arc<KubernetesApi>, StoreWriter<Recorder>
         watch_buffer: 1,
         reporter: std::sync::OnceLock::new(),
     };
-    let api = KubernetesApi {
-        service: service.into(),
-        timeline,
-        notifier: WatchNotifier::new(),
-        requests: Arc::default(),
-    };
-    (api.into(), writer)
+    (KubernetesApi::new(service.into(), timeline).into(), writer)
 }
 
 fn pod(name: &str, containers: &[Value]) -> SourcePod {

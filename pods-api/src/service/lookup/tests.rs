@@ -21,7 +21,7 @@ struct Known {
 impl Locate for Known {
     fn process(&self, pid: Pid, _: &Snapshot) -> Located {
         match pid.as_raw() {
-            1 => Located::NotYet("process 1 runs in no pod".into()),
+            1 => Located::Host("process 1 runs in no pod".into()),
             2 => Located::Never("2 is a thread of process 1".into()),
             number => Located::Found(PodLocation {
                 pod: format!("u{number}").into(),
@@ -276,6 +276,41 @@ fn unknown_id_is_that_of_the_sandbox_until_the_runtime_reports_one() {
 }
 
 #[test]
+fn failure_has_a_reason_that_shows_no_hidden_pod() {
+    let shared = |uid: &str| PodSketch::new(uid).namespace("shop").ip("10.0.0.1");
+    let pods = snapshot_of(&[web(), shared("u8"), shared("u9")]);
+    let reason = |rule: &str, key: &LookupKey| {
+        let grant = rule.parse::<crate::access::Rule>().unwrap().grant;
+        let search = Search {
+            pods: &pods,
+            locate: &Known::default(),
+            has_sandboxes: false,
+            grant: &grant,
+            fields: &Mask::All,
+            finds_ended: true,
+            released_for: RELEASED_FOR,
+        };
+        let (LookupError::NotYet(refusal) | LookupError::Final(refusal)) = search.find(key).unwrap_err();
+        refusal.lookup_reason().unwrap()
+    };
+    for (key, expected) in [
+        (process(1), "HOST"),
+        (LookupKey::Cgroup(CgroupId(1)), "HOST"),
+        (process(2), "UNKNOWN"),
+        (process(7), "UNKNOWN"),
+        (LookupKey::Uid("u7".into()), "UNKNOWN"),
+        (LookupKey::Ip([10, 0, 0, 1].into()), "SHARED"),
+        (container("ab"), "SHARED"),
+    ] {
+        assert_eq!(reason("uid=1", &key), expected, "{key:?}");
+        assert_eq!(reason("uid=1,namespaces=other", &key), "UNKNOWN", "{key:?}");
+    }
+    for of_hidden_pod in [process(3), LookupKey::Cgroup(CgroupId(3))] {
+        assert_eq!(reason("uid=1,namespaces=other", &of_hidden_pod), "UNKNOWN");
+    }
+}
+
+#[test]
 fn hidden_pods_are_not_found() {
     let pods = [web()];
     let known = Known { containers: vec![("abc0", "u3"), ("abx", "u9")] };
@@ -285,7 +320,7 @@ fn hidden_pods_are_not_found() {
         assert!(error.starts_with("? ") && !error.contains("UID"), "{error}");
     }
     // A cgroup of the host and one of a hidden pod get the same final answer.
-    for number in [2, 3] {
+    for number in [1, 2, 3] {
         let found = find_as("namespaces=other", &pods, &known, &LookupKey::Cgroup(CgroupId(number)));
         assert_eq!(found, Err(format!("pod of cgroup {number} not found")));
     }

@@ -3,6 +3,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::*;
+use crate::pod::testing::{PodSketch, record_of};
 
 type Answer<'a> = Pin<Box<dyn Future<Output = Result<(), Refusal>> + 'a>>;
 
@@ -94,6 +95,7 @@ fn lookup_waits_a_limited_time_for_the_name_of_a_container() {
         let (lookups, share, searches) = (Lookups::default(), Share::alone(), Cell::new(0));
         let search = |unnamed_answers| {
             Ok(FoundPod {
+                record: record_of(&PodSketch::new("u1").source_pod(), 1),
                 pod: bytes::Bytes::new(),
                 container_id: None,
                 container_name: None,
@@ -106,6 +108,6 @@ fn lookup_waits_a_limited_time_for_the_name_of_a_container() {
         };
         assert!(lookups.until_named(MAX_WAIT, &share, || search(1)).await.is_some());
         assert_eq!(searches.get(), 2);
-        assert_eq!(lookups.until_named(MAX_WAIT, &share, || search(u32::MAX)).await, None);
+        assert!(lookups.until_named(MAX_WAIT, &share, || search(u32::MAX)).await.is_none());
     });
 }

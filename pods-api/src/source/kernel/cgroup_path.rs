@@ -124,6 +124,14 @@ impl<'a> PodPath<'a> {
         !contains_root
     }
 
+    /// Whether a client's path that has no pod below the root is certainly one of the host. In a cgroup
+    /// namespace, `/` and `..` can stand for a pod.
+    pub(super) fn is_of_host(input: &str, root: &CgroupRoot) -> bool {
+        let path = path_of(input);
+        let is_whole = path.starts_with('/') && components(path).next().is_some_and(|first| first != "..");
+        is_whole && !PodPath::is_beside_root(input, root)
+    }
+
     /// Finds the first component of a cgroup path below `root` that names a pod, and the container after it.
     /// For example, `/kubepods/burstable/pod<uid>/<id>` has both. Returns `None` if no component names a pod.
     ///

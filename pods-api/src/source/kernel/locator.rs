@@ -200,12 +200,12 @@ impl Locator {
 
     /// Answers a lookup for a cgroup ID that is not among the known cgroups of pods in `tables`.
     ///
-    /// Returns `Never` if the cgroup is outside of pods or is gone, and `NotYet` if an event or a scan of the
-    /// cgroup hierarchy may still find it. Requests such a scan if the cgroup may exist.
+    /// Returns `Host` if the cgroup is outside of pods, `Never` if it is gone, and `NotYet` if an event or a
+    /// scan of the cgroup hierarchy may still find it. Requests such a scan if the cgroup may exist.
     fn locate_untracked(&self, id: CgroupId, tables: &KernelTables) -> Located {
         let unknown =
             || format!("{UNKNOWN_CGROUP} {id}: it has been removed, or this server has not seen it yet");
-        let in_no_pod = || Located::Never(format!("no pod has a cgroup with the ID {id}"));
+        let in_no_pod = || Located::Host(format!("no pod has a cgroup with the ID {id}"));
 
         // These are the cgroups outside of pods that the last scan has found. They are unknown before the
         // first scan.
@@ -300,7 +300,7 @@ impl Locator {
         match self.membership(pid, pidfd, pods) {
             Some(Membership::In(location)) => Located::Found(location),
             Some(Membership::Outside(path)) => {
-                Located::NotYet(format!("process {pid} runs in no pod: its cgroup is {path}"))
+                Located::Host(format!("process {pid} runs in no pod: its cgroup is {path}"))
             }
             Some(Membership::Unsure(path)) => Located::NotYet(format!(
                 "the pod of process {pid} is unknown: its cgroup is {path}, which belongs to an unknown pod, \
@@ -433,7 +433,8 @@ impl Locate for Locator {
                 None => Located::NotYet(format!("the container of the cgroup path {path:?} is unknown")),
             };
         }
-        Located::Never(format!("the cgroup path {path:?} names no pod below {}", self.root))
+        let reason = format!("the cgroup path {path:?} names no pod below {}", self.root);
+        if PodPath::is_of_host(path, root) { Located::Host(reason) } else { Located::Never(reason) }
     }
 
     fn containers(&self, prefix: &str, limit: usize, pods: &Snapshot) -> Vec<PodLocation> {

@@ -4,6 +4,7 @@ mod agents;
 mod compatibility;
 mod kube_rs;
 mod limits;
+mod lookups;
 mod odd_pods;
 mod refused;
 mod requests;

@@ -149,6 +149,7 @@ fn agent_reads_pods_with_its_token_also_without_the_api_server() {
     let mut tls = TlsServer::start(&["--allow=namespace=shop,profile=no-env"]);
     let names = |tls: &TlsServer| listed_names(tls.kubeconfig(&tls.issuer.token(WEB)));
     assert_eq!(names(&tls), ["web-node-1"]);
+    assert_eq!(tls.get(&tls.issuer.token(WEB), &format!("/lookup?uid={WEB}")).code, 200);
 
     // The keys and the certificate authority survive a restart.
     drop(tls.api_server.take());
@@ -171,6 +172,7 @@ fn access_rules_apply_to_the_pod_of_a_token() {
     let (web, other) = (tls.issuer.token(WEB), tls.issuer.token(OTHER));
     assert_eq!(tls.get(&web, "/api/v1/pods").code, 200);
     assert_eq!(tls.get(&web, "/api/v1/pods?watch=1").code, 403);
+    assert_eq!(tls.get(&web, &format!("/lookup?uid={WEB}")).code, 403);
     eventually("the other pod to be known", TIMEOUT, || {
         (tls.get(&other, "/api/v1/pods").code == 403).then_some(())
     });

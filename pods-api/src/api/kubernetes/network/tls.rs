@@ -120,14 +120,14 @@ impl<'a> TlsSession<'a> {
                 self.has_served_agent.store(true, Ordering::Relaxed);
                 answer_agent(request.map(|()| body), received_at).await
             }
-            Ok(None) => self.answer_by_rules(&caller, None, &request, received_at),
-            Err(wrong_label) => self.answer_by_rules(&caller, Some(&wrong_label), &request, received_at),
+            Ok(None) => self.answer_by_rules(&caller, None, &request, received_at).await,
+            Err(wrong_label) => self.answer_by_rules(&caller, Some(&wrong_label), &request, received_at).await,
         }
     }
 
     /// Answers a caller that is no agent, as far as the access rules allow. `wrong_label` is set if the label
     /// of its pod has an unknown value. The caller gets that error only if no rule admits it.
-    fn answer_by_rules(
+    async fn answer_by_rules(
         &self,
         caller: &Arc<Caller>,
         wrong_label: Option<&KubernetesStatus>,
@@ -137,7 +137,7 @@ impl<'a> TlsSession<'a> {
         if !self.api.service.is_admitted(caller) {
             let response = match wrong_label {
                 Some(status) => self.refuse(status),
-                None => self.api.answer(caller, request, received_at),
+                None => self.api.answer(caller, request, received_at).await,
             };
             return closing(response);
         }
@@ -147,7 +147,7 @@ impl<'a> TlsSession<'a> {
         if self.agents.is_some_and(|agents| agents.is_standby()) {
             return closing(self.refuse(&needs_server()));
         }
-        self.api.answer(caller, request, received_at)
+        self.api.answer(caller, request, received_at).await
     }
 
     /// Offers a verified token to the proxy. `None` if the caller is no agent. Fails if the label of its pod

@@ -110,7 +110,7 @@ impl Drop for KilledOnDrop {
 #[test]
 fn thread_leads_to_its_process() {
     let fixture = Fixture::new();
-    let Located::NotYet(reason) = fixture.process(std::process::id()) else { panic!("no pod") };
+    let Located::Host(reason) = fixture.process(std::process::id()) else { panic!("no pod") };
     assert!(reason.contains("runs in no pod: its cgroup is /"), "{reason}");
     let (said, tid) = std::sync::mpsc::channel();
     let (stop, stopped) = std::sync::mpsc::channel::<()>();
@@ -119,7 +119,7 @@ fn thread_leads_to_its_process() {
         let _ = stopped.recv();
     });
     let tid = tid.recv().unwrap();
-    assert_eq!(fixture.process(tid.cast_unsigned()), Located::NotYet(reason), "as for the process");
+    assert_eq!(fixture.process(tid.cast_unsigned()), Located::Host(reason), "as for the process");
     drop(stop);
     thread.join().unwrap();
 }
@@ -141,7 +141,7 @@ fn without_ebpf_cgroups_are_found_and_exited_processes_are_not() {
         host_cgroups: Some(Arc::new([CgroupId(1)].into())),
         ..KernelTables::default()
     });
-    assert!(matches!(fixture.locator.cgroup(CgroupId(1), &Snapshot::default()), Located::Never(_)));
+    assert!(matches!(fixture.locator.cgroup(CgroupId(1), &Snapshot::default()), Located::Host(_)));
     assert!(!fixture.view.take_scan_request(), "a cgroup of the host stays there");
     let location = PodLocation { pod: UID.into(), container: Some("c1".into()) };
     assert_eq!(fixture.locator.cgroup(CgroupId(3), &Snapshot::default()), Located::Found(location));
@@ -160,7 +160,8 @@ fn cgroup_that_no_scan_has_found_is_unknown_and_not_of_the_host() {
         ..KernelTables::default()
     });
     let is_unknown = |id| match fixture.locator.cgroup(CgroupId(id), &Snapshot::default()) {
-        Located::Never(reason) => reason.starts_with(UNKNOWN_CGROUP),
+        Located::Never(reason) if reason.starts_with(UNKNOWN_CGROUP) => true,
+        Located::Host(_) => false,
         other => panic!("{other:?}"),
     };
     assert_eq!([4, 5, 6, 7, 9].map(is_unknown), [false, false, true, false, true]);
@@ -186,7 +187,8 @@ fn process_that_exits_while_it_is_identified_is_unknown() {
 fn path_that_names_no_pod_is_a_final_error() {
     let fixture = Fixture::new();
     let locate = |path: &str| fixture.locator.cgroup_path(path, &Snapshot::default());
-    assert!(matches!(locate("/system.slice"), Located::Never(_)));
+    assert!(matches!(locate("0::/system.slice"), Located::Host(_)));
+    assert!(matches!(locate("system.slice"), Located::Never(_)), "the beginning of the path is missing");
     let theirs = format!("/user.slice/user-1000.slice/user@1000.service/kubepods/pod{UID}");
     let Located::Never(reason) = locate(&theirs) else { panic!("a user's") };
     assert!(reason.contains("set --cgroup-root"), "{reason}");

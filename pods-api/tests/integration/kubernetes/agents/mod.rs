@@ -191,6 +191,11 @@ fn agent_reads_its_pods_its_node_and_namespaces_here() {
 }
 
 #[test]
+fn label_alone_allows_no_lookup() {
+    assert!(Node::start("node", &[]).is_forwarded(&format!("/lookup?uid={WEB}")));
+}
+
+#[test]
 fn first_request_fixes_the_view() {
     let mut node = Node::start("cluster", &[]);
     assert!(node.is_forwarded("/api/v1/pods"));

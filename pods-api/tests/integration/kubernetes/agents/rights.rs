@@ -151,6 +151,7 @@ fn no_path_gets_past_an_access_rule() {
                     "/api/v1/pods?watch=1",
                     "/api/v1/namespaces/shop/pods/web-node-1",
                     "/pods",
+                    "/lookup?name=shop/web-node-1",
                 ] {
                     assert_eq!(
                         node.get(target).code,
