@@ -22,6 +22,14 @@ pub struct FieldSelector(Vec<FieldRequirement>);
 #[error("invalid field selector: {0}")]
 pub struct FieldSelectorError(String);
 
+/// One comparison of a field selector, for any kind of object.
+#[derive(Debug)]
+pub(crate) struct FieldTerm<'a> {
+    pub(crate) path: &'a str,
+    pub(crate) value: Box<str>,
+    pub(crate) is_negated: bool,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct FieldRequirement {
     /// The position of the field in [`FIELDS`].
@@ -57,20 +65,17 @@ impl FieldSelector {
     /// # Errors
     /// The syntax is wrong, or pods cannot be selected by one of the fields.
     pub fn parse(text: &str) -> Result<Self, FieldSelectorError> {
-        if text.len() > MAX_BYTES {
-            return Err(FieldSelectorError(format!("longer than {MAX_BYTES} bytes")));
-        }
-        let terms = split_terms(text).filter(|term| !term.is_empty());
-        let requirements = terms.map(FieldRequirement::parse).collect::<Result<Vec<_>, _>>()?;
-        if requirements.len() > MAX_REQUIREMENTS {
-            return Err(FieldSelectorError(format!("more than {MAX_REQUIREMENTS} requirements")));
-        }
-        Ok(Self(requirements))
+        let requirements = FieldTerm::parse_all(text)?.into_iter().map(FieldRequirement::of_pods);
+        requirements.collect::<Result<_, _>>().map(Self)
     }
 
     /// Parses the terms that this server understands, and skips the others.
     pub(crate) fn parse_known(text: &str) -> Self {
-        Self(split_terms(text).filter_map(|term| FieldRequirement::parse(term).ok()).collect())
+        Self(
+            split_terms(text)
+                .filter_map(|term| FieldTerm::parse(term).and_then(FieldRequirement::of_pods).ok())
+                .collect(),
+        )
     }
 
     /// Selects pods by `metadata.name`.
@@ -131,9 +136,22 @@ impl FieldSelector {
     }
 }
 
-impl FieldRequirement {
+impl<'a> FieldTerm<'a> {
+    /// Parses the terms of a selector, and checks its limits.
+    pub(crate) fn parse_all(text: &'a str) -> Result<Vec<Self>, FieldSelectorError> {
+        if text.len() > MAX_BYTES {
+            return Err(FieldSelectorError(format!("longer than {MAX_BYTES} bytes")));
+        }
+        let terms = split_terms(text).filter(|term| !term.is_empty());
+        let terms = terms.map(Self::parse).collect::<Result<Vec<_>, _>>()?;
+        if terms.len() > MAX_REQUIREMENTS {
+            return Err(FieldSelectorError(format!("more than {MAX_REQUIREMENTS} requirements")));
+        }
+        Ok(terms)
+    }
+
     /// Parses `field=value`, `field==value` or `field!=value`.
-    fn parse(term: &str) -> Result<Self, FieldSelectorError> {
+    fn parse(term: &'a str) -> Result<Self, FieldSelectorError> {
         let Some((left, right)) = term.split_once('=') else {
             return Err(FieldSelectorError(format!("expected FIELD=VALUE or FIELD!=VALUE, found {term:?}")));
         };
@@ -141,7 +159,13 @@ impl FieldRequirement {
         // right.
         let is_negated = left.ends_with('!');
         let value = if is_negated { right } else { right.strip_prefix('=').unwrap_or(right) };
-        let path = match left.strip_suffix('!').unwrap_or(left) {
+        Ok(Self { path: left.strip_suffix('!').unwrap_or(left), value: unescape(value)?, is_negated })
+    }
+}
+
+impl FieldRequirement {
+    fn of_pods(FieldTerm { path, value, is_negated }: FieldTerm<'_>) -> Result<Self, FieldSelectorError> {
+        let path = match path {
             // The old name of the field, which the API server still accepts.
             "spec.host" => NODE_NAME,
             path => path,
@@ -153,7 +177,7 @@ impl FieldRequirement {
                 "pods cannot be selected by the field {path:?}, only by {known}"
             )));
         };
-        Ok(Self { field, value: unescape(value)?, is_negated })
+        Ok(Self { field, value, is_negated })
     }
 }
 

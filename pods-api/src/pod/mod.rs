@@ -49,6 +49,7 @@ pub use arc_cell::{ArcCell, ArcCellGuard};
 pub use byte_meter::{ByteMeter, Charge};
 pub use change::{ChangeKind, PodChange};
 pub use container::ContainerRef;
+pub(crate) use field_selector::FieldTerm;
 pub use field_selector::{FieldSelector, FieldSelectorError};
 pub use hint::{RuntimeHint, WatchExits};
 pub use id::{

@@ -25,7 +25,6 @@ mod freshness;
 pub mod fuzzing;
 mod host_aliases;
 mod mode;
-mod objects;
 mod own_writes;
 mod path;
 mod permissions;

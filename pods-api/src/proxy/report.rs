@@ -9,10 +9,9 @@ use super::account::{Account, AnswerPlace, Traffic};
 use super::accounts::{AgentPod, AgentView};
 use super::host_aliases::AliasFailure;
 use super::mode::{MODE_ANNOTATION, ModeAnnotation};
-use super::objects;
 use super::plan::{CacheState, Read, Reason, Source, Subject};
 use super::{AgentProxy, VIEW_LABEL, lock};
-use crate::objects::ObjectKind;
+use crate::objects::{FollowProblem, ObjectCache, ObjectKind, ObjectsState};
 use crate::pod::injection::Injection;
 use crate::pod::{Record, Snapshot};
 use crate::service::{CheckState, ReadinessCheck};
@@ -88,7 +87,7 @@ impl AgentProxy {
     /// Says why the cached objects are not current, if an agent that has asked for them is still on the node.
     /// gRPC clients can start the cache, too, and have the check `metadata`.
     fn object_problem(&self, kind: ObjectKind, pods: &Snapshot) -> Option<String> {
-        let problem = objects::problem(self.objects.get(kind))?;
+        let problem = objects_problem(self.objects.get(kind))?;
         let mut agents = pods.iter().filter_map(|pod| self.accounts.pod(pod.uid()));
         agents.any(|agent| agent.reads_objects[kind as usize].load(Ordering::Relaxed)).then_some(problem)
     }
@@ -217,5 +216,17 @@ fn describe_traffic(Traffic { requests, bytes }: Traffic) -> String {
         0..10_000 => format!("{requests} request{plural}, {bytes} B"),
         10_000..10_000_000 => format!("{requests} request{plural}, {} kB", bytes / 1000),
         _ => format!("{requests} request{plural}, {} MB", bytes / 1_000_000),
+    }
+}
+
+/// Why the cached objects are not current.
+fn objects_problem(cache: &ObjectCache) -> Option<String> {
+    let resource = cache.kind.resource();
+    match &cache.borrow().state {
+        ObjectsState::Behind(reason) => Some(format!("the cached {resource} may be outdated: {reason}")),
+        ObjectsState::Stale(FollowProblem { reason, .. }) => {
+            Some(format!("requests for {resource} are forwarded: {reason}"))
+        }
+        _ => None,
     }
 }

@@ -1,14 +1,12 @@
 //! Finds out what a request of an agent is about, and which permission it needs. No I/O.
 
-use std::collections::BTreeSet;
-
 use http::{Method, Request};
 
 use super::accounts::AgentView;
 use super::attributes::Attributes;
-use super::objects::{ObjectQuery, ObjectRequest};
 use super::target::RequestTarget;
 use crate::api::kubernetes::form::{Encoding, Form};
+use crate::api::kubernetes::objects::{ObjectQuery, ObjectRequest};
 use crate::api::kubernetes::options::ListOptions;
 use crate::api::kubernetes::request::ApiRequest;
 use crate::api::kubernetes::status::KubernetesStatus;
@@ -256,13 +254,11 @@ fn objects(
     }
 
     let objects = ObjectRequest {
-        kind,
-        query,
         name: selected_name.map(str::to_owned),
         labels: options.selector.clone(),
         not_older_than: target.parameters.version().ok()?.unwrap_or_default(),
         is_only_metadata: form == Form::Metadata,
-        required: BTreeSet::new(),
+        ..ObjectRequest::new(kind, query)
     };
     Some(Route::Objects(access, Box::new(objects)))
 }

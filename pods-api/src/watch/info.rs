@@ -19,6 +19,8 @@ pub enum WatchKind {
     Pods(Contract),
     /// Pods, through the Kubernetes API.
     KubernetesPods,
+    /// The resource with this name, which is not pods, through the Kubernetes API.
+    KubernetesObjects(&'static str),
     /// Containers.
     Containers,
     /// Namespaces and the Node.

@@ -12,6 +12,7 @@ mod status;
 #[cfg(not(feature = "loom"))]
 mod tests;
 mod told_pods;
+mod wanted;
 mod watcher;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -23,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use self::told_pods::ToldPods;
+pub(crate) use self::wanted::WantedKind;
 pub(crate) use self::watcher::{MetadataRequest, MetadataWatcher};
 use super::log::{Log, LogReader};
 use super::wakers::Wakers;

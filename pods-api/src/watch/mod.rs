@@ -48,7 +48,7 @@ pub use hub::{Hub, SubscribeError};
 pub use info::{WatchKind, WatcherId, WatcherInfo};
 pub use listed::{ListEntry, ListedWatch};
 pub use message::EventMessage;
-pub(crate) use metadata::{MetadataHub, MetadataRequest, MetadataWatcher};
+pub(crate) use metadata::{MetadataHub, MetadataRequest, MetadataWatcher, WantedKind};
 pub use options::WatchOptions;
 pub use publisher::Publisher;
 pub use registry::EndReason;

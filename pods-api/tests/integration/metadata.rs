@@ -2,6 +2,7 @@
 //! the real one.
 
 mod deleted_pods;
+mod kubernetes_api;
 
 use std::collections::BTreeSet;
 use std::fs;

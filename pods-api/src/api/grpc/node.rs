@@ -166,6 +166,7 @@ fn describe(info: &WatcherInfo, pods: &Snapshot) -> Watcher {
         WatchKind::Pods(Contract::V1alpha1) => Api::V1alpha1.as_str(),
         WatchKind::Pods(Contract::Documented) => Api::Documented.as_str(),
         WatchKind::KubernetesPods => "kubernetes",
+        WatchKind::KubernetesObjects(resource) => &format!("kubernetes/{resource}"),
         WatchKind::Containers => Api::Node.as_str(),
         WatchKind::Metadata => "podsapi.v1.Metadata",
     };

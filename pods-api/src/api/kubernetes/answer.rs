@@ -31,6 +31,7 @@ use super::watch::PodWatch;
 use crate::access::Resource;
 use crate::pod::{FieldSelector, Selector};
 use crate::service::{Caller, PodReader, Refusal, Selection, Service};
+use crate::watch::WatchKind;
 use crate::wire::Mask;
 
 /// When a client should repeat a request that the server cannot answer yet.
@@ -145,6 +146,7 @@ impl KubernetesApi {
             ApiRequest::Pods(options) => self.pods(caller, *options, headers, mirrors, timer),
             ApiRequest::Pod(key) => self.pod(caller, &key, headers, mirrors),
             ApiRequest::Lookup(query) => self.look_up(caller, &query, mirrors).await,
+            ApiRequest::Objects(request) => Box::pin(self.objects(caller, *request, headers)).await,
             ApiRequest::KubeletPods => {
                 let reader = self.service.reader(caller)?;
                 let selection = reader.selection(Selector::default())?;
@@ -231,17 +233,14 @@ impl KubernetesApi {
         format: PodFormat,
         mirrors: Option<&Arc<Mirrors>>,
     ) -> Result<Body, KubernetesStatus> {
-        let taken = match caller.share.take(Resource::Watches) {
-            Ok(taken) => taken,
-            Err(limit) => return Err(self.service.log_if_exhausted(caller, limit.into()).into()),
-        };
         let description = WatchDescription {
-            timeline: self.timeline.clone(),
+            kind: WatchKind::KubernetesPods,
+            timeline: Some(self.timeline.clone()),
             caller: caller.peer.clone(),
             selector: selection.selector().cloned(),
             fields: format.visible.clone(),
         };
-        let open = OpenWatch::new(&self.service.hub, self.requests.clone(), taken, description);
+        let open = self.open_watch(caller, description)?;
 
         let is_expired = matches!(parameters.start, StartAt::After(revision) if !self.service.can_resume(caller, revision));
         let publications = self.notifier.subscribe();
@@ -255,6 +254,18 @@ impl KubernetesApi {
             Some((Ok::<_, Infallible>(event), watch))
         });
         Ok(Body::from_stream(events))
+    }
+
+    /// Counts a watch in its caller's share, and lists it. Fails if the caller has too many watches.
+    pub(super) fn open_watch(
+        &self,
+        caller: &Caller,
+        description: WatchDescription,
+    ) -> Result<OpenWatch, KubernetesStatus> {
+        match caller.share.take(Resource::Watches) {
+            Ok(taken) => Ok(OpenWatch::new(&self.service.hub, self.requests.clone(), taken, description)),
+            Err(limit) => Err(self.service.log_if_exhausted(caller, limit.into()).into()),
+        }
     }
 
     /// Answers a request for one pod. A pod that the caller may not see is not found.
@@ -290,6 +301,7 @@ impl ApiRequest {
             Self::Pods(_) => RequestKind::List,
             Self::KubeletPods => RequestKind::KubeletPods,
             Self::Pod(_) => RequestKind::Get,
+            Self::Objects(request) => request.kind(),
             Self::Lookup(_) => RequestKind::Lookup,
         }
     }

@@ -13,11 +13,11 @@ use crate::util::lock;
 /// A kind of request. Its text is the value of the label `request`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RequestKind {
-    /// A list of pods.
+    /// A list of pods, namespaces or Nodes.
     List,
-    /// One pod.
+    /// One such object.
     Get,
-    /// A watch of pods.
+    /// A watch of them.
     Watch,
     /// The kubelet's `/pods`.
     KubeletPods,

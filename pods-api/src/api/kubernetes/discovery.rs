@@ -15,20 +15,25 @@ pub(super) fn groups() -> Value {
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": []})
 }
 
-/// `/api/v1`: pods are the only resource.
+/// `/api/v1`. As at the API server, it also has the resources that the caller may not read. So a client gets
+/// as far as the 403 that names the setting.
 pub(super) fn core_resources() -> Value {
+    let resource = |name: &str, kind: &str, short_name: &str, is_namespaced: bool| {
+        json!({
+            "name": name,
+            "singularName": kind.to_lowercase(),
+            "namespaced": is_namespaced,
+            "kind": kind,
+            "verbs": ["get", "list", "watch"],
+            "shortNames": [short_name],
+        })
+    };
+    let mut pods = resource("pods", "Pod", "po", true);
+    pods["categories"] = json!(["all"]);
     json!({
         "kind": "APIResourceList",
         "groupVersion": "v1",
-        "resources": [{
-            "name": "pods",
-            "singularName": "pod",
-            "namespaced": true,
-            "kind": "Pod",
-            "verbs": ["get", "list", "watch"],
-            "shortNames": ["po"],
-            "categories": ["all"],
-        }],
+        "resources": [pods, resource("namespaces", "Namespace", "ns", false), resource("nodes", "Node", "no", false)],
     })
 }
 

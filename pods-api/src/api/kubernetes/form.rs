@@ -28,6 +28,8 @@ pub(crate) enum Form {
 pub(crate) enum Encoding {
     /// For objects that the server has only as JSON.
     JsonIfAccepted,
+    /// For the same objects, if no other server can answer in place of this one.
+    JsonWithoutTables,
     /// The one that the client gives the highest `q`, or else names first. Go clients decode protobuf much
     /// faster.
     AsPreferred,
@@ -63,6 +65,9 @@ impl Form {
 
         let mut last_resort = None;
         for form in clauses.into_iter().filter_map(Self::of_clause) {
+            if encoding == Encoding::JsonWithoutTables && !matches!(form, Self::Pod | Self::Metadata) {
+                continue;
+            }
             let is_last_resort = form == Self::Protobuf && encoding == Encoding::JsonIfAccepted;
             if !is_last_resort {
                 return Ok(form);

@@ -12,7 +12,7 @@ use crate::service::Selection;
 
 /// The size of a part. With the framing of HTTP and TLS, it fits into the 64 KiB that rustls encrypts for one
 /// write.
-const PART_BYTES: usize = 63 << 10;
+pub(super) const PART_BYTES: usize = 63 << 10;
 
 /// The most bytes of a part's last pod that wait for the next part. A larger pod makes its part longer.
 const MAX_EXCESS_BYTES: usize = 16 << 10;

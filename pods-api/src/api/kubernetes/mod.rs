@@ -1,4 +1,4 @@
-//! The Kubernetes API, read-only, with the pods of this node.
+//! The Kubernetes API, read-only, with the pods of this node, its Node and the namespaces.
 //!
 //! Programs that read pods from the API server can read them here without a change: informers, kubectl, log
 //! shippers. This module parses their requests, decides which events they get, and writes pods. Hyper speaks
@@ -21,6 +21,7 @@ mod lookup_query;
 mod metadata;
 pub(crate) mod mirrors;
 pub(crate) mod network;
+pub(crate) mod objects;
 mod open_watch;
 pub(crate) mod options;
 pub(crate) mod pod_json;

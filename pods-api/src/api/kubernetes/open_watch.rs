@@ -35,7 +35,9 @@ struct WatchEntry {
 /// What does not change while a watch is open.
 #[derive(Debug)]
 pub(super) struct WatchDescription {
-    pub(super) timeline: PodTimeline,
+    pub(super) kind: WatchKind,
+    /// `None` unless it is a watch of pods.
+    pub(super) timeline: Option<PodTimeline>,
     pub(super) caller: Peer,
     pub(super) selector: Option<Arc<Selector>>,
     pub(super) fields: Mask,
@@ -71,12 +73,12 @@ impl OpenWatch {
         self.entry.revision.store(revision.0, Ordering::Relaxed);
     }
 
-    /// Records that all initial pods have been sent.
+    /// Records that all initial objects have been sent.
     pub(super) fn set_synced(&self) {
         self.entry.is_synced.store(true, Ordering::Relaxed);
     }
 
-    /// Counts a watch whose client must list the pods again.
+    /// Counts a watch whose client must list again.
     pub(super) fn count_expired(&self) {
         self.requests.count(RequestKind::Watch, 410);
     }
@@ -84,11 +86,11 @@ impl OpenWatch {
 
 impl ListedWatch for WatchEntry {
     fn info(&self, id: WatcherId) -> WatcherInfo {
-        let WatchDescription { timeline, caller, selector, fields } = &self.description;
+        let WatchDescription { kind, timeline, caller, selector, fields } = &self.description;
         let revision = Revision(self.revision.load(Ordering::Relaxed));
         WatcherInfo {
             id,
-            kind: WatchKind::KubernetesPods,
+            kind: *kind,
             fields: fields.clone(),
             selector: selector.clone(),
             coalesce: false,
@@ -97,7 +99,7 @@ impl ListedWatch for WatchEntry {
             synced: self.is_synced.load(Ordering::Relaxed),
             sent: self.sent.load(Ordering::Relaxed),
             sent_bytes: self.sent_bytes.load(Ordering::Relaxed),
-            pending: timeline.load().count_after(revision) as u64,
+            pending: timeline.as_ref().map_or(0, |timeline| timeline.load().count_after(revision) as u64),
         }
     }
 }

@@ -69,15 +69,20 @@ impl ListOptions {
         is_watch: bool,
     ) -> Result<Self, KubernetesStatus> {
         let parameters = Parameters::parse(uri)?;
-        let bad_request = |error: &dyn std::error::Error| KubernetesStatus::bad_request(error.to_string());
-        let labels =
-            Selector::parse(parameters.text("labelSelector")).map_err(|error| bad_request(&error))?;
         let fields = match name {
             Some(name) => FieldSelector::of_name(name),
-            None => {
-                FieldSelector::parse(parameters.text("fieldSelector")).map_err(|error| bad_request(&error))?
-            }
+            None => FieldSelector::parse(parameters.text("fieldSelector"))
+                .map_err(|error| KubernetesStatus::bad_request(error.to_string()))?,
         };
+        let options = Self::without_fields(&parameters, is_watch)?;
+        let selector = options.selector.in_namespace(namespace.map(Namespace::from)).with_fields(fields);
+        Ok(Self { selector, ..options })
+    }
+
+    /// Reads the parameters that all resources have in common, which are all but the field selector.
+    pub(super) fn without_fields(parameters: &Parameters, is_watch: bool) -> Result<Self, KubernetesStatus> {
+        let selector = Selector::parse(parameters.text("labelSelector"))
+            .map_err(|error| KubernetesStatus::bad_request(error.to_string()))?;
 
         let version = parameters.version()?;
         let (exact, watch) = if is_watch || parameters.asks_for_watch() {
@@ -85,8 +90,6 @@ impl ListOptions {
         } else {
             (parameters.exact(version)?, None)
         };
-
-        let selector = labels.in_namespace(namespace.map(Namespace::from)).with_fields(fields);
         let include_object = parameters.include_object()?;
         Ok(Self { selector, exact, watch, include_object, ends_with: None })
     }

@@ -3,9 +3,11 @@
 use http::{Method, Uri};
 
 use super::lookup_query::LookupQuery;
+use super::objects::RuledObjectRequest;
 use super::options::ListOptions;
 use super::status::KubernetesStatus;
 use super::timeline::PodKey;
+use crate::objects::ObjectKind;
 
 /// What a client asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +22,8 @@ pub(crate) enum ApiRequest {
     KubeletPods,
     /// The pod of a process, an address or another key.
     Lookup(LookupQuery),
+    /// A get, a list or a watch of namespaces or Nodes.
+    Objects(Box<RuledObjectRequest>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +38,9 @@ pub(crate) enum Document {
     Readiness,
 }
 
-/// Resources of the core group, which this server does not have. It answers as if they were forbidden, which
-/// agents expect of some resources. If the answer were that they do not exist, agents would conclude that an
-/// object was deleted.
+/// Resources of the core group. If this server cannot serve a request for one, it answers as if that were
+/// forbidden, which agents expect of some resources. If the answer were that it does not exist, agents would
+/// conclude that an object was deleted.
 const CORE_RESOURCES: [&str; 16] = [
     "bindings",
     "componentstatuses",
@@ -100,7 +104,7 @@ impl ApiRequest {
         }
     }
 
-    /// Parses a GET of anything but a document. Refuses all resources other than pods.
+    /// Parses a GET of anything but a document.
     fn of_resource(segments: &[&str], uri: &Uri) -> Result<Self, KubernetesStatus> {
         let of_pods = |namespace: Option<&str>, name: Option<&str>, is_watch: bool| {
             // Generated clients ask for all namespaces with an empty one.
@@ -123,8 +127,30 @@ impl ApiRequest {
             ["api", "v1", "watch", "namespaces", namespace, "pods", name] => {
                 of_pods(Some(namespace), Some(name), true)
             }
+            ["api", "v1", "watch", path @ ..] => Self::of_objects(path, uri, true, segments),
+            ["api", "v1", path @ ..] => Self::of_objects(path, uri, false, segments),
             _ => Err(refuse(segments)),
         }
+    }
+
+    /// Parses a GET of namespaces or Nodes, and refuses all others. `path` is the end of `segments` that
+    /// begins with the resource.
+    fn of_objects(
+        path: &[&str],
+        uri: &Uri,
+        is_watch: bool,
+        segments: &[&str],
+    ) -> Result<Self, KubernetesStatus> {
+        let (resource, name) = match *path {
+            [resource] => (resource, None),
+            [resource, name] if !name.is_empty() => (resource, Some(name)),
+            // The subresource `status` is the whole object.
+            [resource, name, "status"] if !name.is_empty() && !is_watch => (resource, Some(name)),
+            _ => return Err(refuse(segments)),
+        };
+        let kind = ObjectKind::ALL.into_iter().find(|kind| kind.resource() == resource);
+        let request = RuledObjectRequest::parse(kind.ok_or_else(|| refuse(segments))?, uri, name, is_watch)?;
+        Ok(Self::Objects(Box::new(request)))
     }
 }
 
@@ -157,7 +183,8 @@ fn refuse_write(segments: &[&str]) -> KubernetesStatus {
 fn refuse(segments: &[&str]) -> KubernetesStatus {
     let forbidden = |resource: &str| {
         KubernetesStatus::forbidden(format!(
-            "{resource} is forbidden: this server has only the pods of its node; ask the API server for other resources"
+            "{resource} is forbidden: this server only reads the pods of its node, its Node and the namespaces; \
+             send other requests to the API server"
         ))
     };
     match segments {
@@ -216,13 +243,33 @@ mod tests {
     }
 
     #[test]
+    fn paths_of_namespaces_and_nodes_are_parsed() {
+        use super::super::counters::RequestKind::{Get, List, Watch};
+
+        for (target, expected) in [
+            ("/api/v1/namespaces?limit=500&fieldSelector=status.phase%3DActive", List),
+            ("/api/v1/nodes?watch=1&fieldSelector=spec.unschedulable%3Dfalse", Watch),
+            ("/api/v1/namespaces/pods", Get),
+            ("/api/v1/namespaces/watch/status", Get),
+            ("/api/v1/nodes/n1?watch=1", Get),
+            ("/api/v1/watch/namespaces", Watch),
+            ("/api/v1/watch/nodes/n1", Watch),
+        ] {
+            let Ok(ApiRequest::Objects(request)) = parse(&Method::GET, target) else { panic!("{target}") };
+            assert_eq!(request.kind(), expected, "{target}");
+        }
+    }
+
+    #[test]
     fn other_requests_are_refused_with_the_code_that_clients_expect() {
         for (method, target, code) in [
-            // This server has only pods. For other resources, it answers as if the client lacked the
-            // permission.
-            (Method::GET, "/api/v1/nodes/n1", 403),
-            (Method::GET, "/api/v1/namespaces", 403),
-            (Method::GET, "/api/v1/namespaces/shop", 403),
+            // For other resources, this server answers as if the client lacked the permission.
+            (Method::GET, "/api/v1/services", 403),
+            (Method::GET, "/api/v1/nodes/n1/proxy/pods", 403),
+            (Method::GET, "/api/v1/namespaces/shop/secrets", 403),
+            (Method::GET, "/api/v1/watch/namespaces/shop/secrets", 403),
+            (Method::PATCH, "/api/v1/nodes/n1", 403),
+            (Method::DELETE, "/api/v1/namespaces/shop", 403),
             (Method::GET, "/api/v1/namespaces/shop/events?fieldSelector=involvedObject.name%3Dweb", 403),
             (Method::GET, "/api/v1/namespaces/shop/pods/web/log", 403),
             (Method::GET, "/apis/apps/v1/replicasets", 403),

@@ -271,7 +271,8 @@ mod tests {
         let shares = Shares::new(ResourceLimits::default(), RateConfig::default());
         let taken = shares.of(&PeerKey::User(0)).take(Resource::Watches).unwrap();
         let description = WatchDescription {
-            timeline: timeline.clone(),
+            kind: crate::watch::WatchKind::KubernetesPods,
+            timeline: Some(timeline.clone()),
             caller: Peer::unknown(0, 0),
             selector: None,
             fields: Mask::All,

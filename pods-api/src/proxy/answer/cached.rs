@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::{Answer, Exchange};
 use crate::access::{Resource, Taken};
 use crate::api::kubernetes::answer::json_response;
+use crate::api::kubernetes::objects::{ObjectQuery, ObjectRequest};
 use crate::api::kubernetes::request::ApiRequest;
 use crate::api::kubernetes::status::KubernetesStatus;
 use crate::api::kubernetes::timeline::PodKey;
@@ -22,7 +23,6 @@ use crate::proxy::attributes::Attributes;
 use crate::proxy::authorize::Authorization;
 use crate::proxy::discovery_copies::DiscoveryKey;
 use crate::proxy::events::{WatchEnding, ending_with};
-use crate::proxy::objects::{ObjectQuery, ObjectRequest};
 use crate::proxy::plan::{Coverage, Read, Source, Version};
 use crate::proxy::route::{PodScope, Route};
 

@@ -90,13 +90,15 @@ fn impersonation_is_refused() {
 }
 
 #[test]
-fn discovery_names_pods_and_nothing_else() {
+fn discovery_names_what_the_server_caches() {
     let server = setup().start();
     let socket = server.kubernetes_socket();
     let json = |target: &str| get(&socket, target).json();
     assert_eq!(json("/api")["versions"], json!(["v1"]));
     assert_eq!(json("/apis")["groups"], json!([]));
-    assert_eq!(json("/api/v1")["resources"][0]["name"], "pods");
+    let core = json("/api/v1");
+    let names: Vec<_> = core["resources"].as_array().unwrap().iter().map(|it| &it["name"]).collect();
+    assert_eq!(names, ["pods", "namespaces", "nodes"]);
     assert_eq!(json("/version")["major"], "1");
     for target in ["/healthz", "/livez", "/readyz"] {
         assert_eq!(get(&socket, target).code, 200, "{target}");
@@ -107,7 +109,7 @@ fn discovery_names_pods_and_nothing_else() {
 fn other_requests_get_a_status_that_clients_understand() {
     let server = setup().start();
     let socket = server.kubernetes_socket();
-    let response = get(&socket, "/api/v1/nodes/node-1");
+    let response = get(&socket, "/api/v1/services");
     assert!(response.headers.iter().any(|header| header == "content-type: application/json"));
     assert_eq!(response.code, 403);
     let status = response.json();

@@ -75,6 +75,17 @@ fn new_server_knows_what_the_old_one_has_learned_last() {
 }
 
 #[test]
+fn cluster_decides_about_namespaces_whatever_the_rule_says() {
+    let with_resources = Node::start("node", &[&format!("--allow=pod-uid={WEB},resources=namespaces+nodes")]);
+    with_resources.api_server.cluster().permissions = vec!["list pods"];
+    for target in ["/api/v1/namespaces", "/api/v1/nodes/node-1"] {
+        assert!(message(with_resources.get(target)).contains("bind it to a role"), "{target}");
+    }
+    let without = Node::start("node", &[&format!("--allow=pod-uid={WEB},namespaces=bank")]);
+    assert_eq!(without.names("/api/v1/namespaces"), ["shop"]);
+}
+
+#[test]
 fn access_rule_decides_about_pods_and_none_is_forwarded() {
     let node = Node::start("cluster", &[&format!("--allow=pod-uid={WEB},methods=list")]);
     node.api_server.cluster().permissions = vec!["watch pods"];

@@ -1,15 +1,18 @@
 //! A watch of the cached objects. It is a position in their history, so it keeps no events in memory.
 
-use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::watch::Receiver;
+use tokio::sync::watch::{Receiver, Ref};
 
+use super::super::options::{StartAt, WatchParameters};
+use super::super::status::KubernetesStatus;
+use super::super::watch_timer::WatchTimer;
 use super::ObjectRequest;
-use crate::api::kubernetes::options::{StartAt, WatchParameters};
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::watch_timer::WatchTimer;
-use crate::objects::{CachedObjects, ObjectsByName, VersionExpired};
+use super::format::error_event;
+use super::list::UnsentObjects;
+use crate::access::Share;
+use crate::objects::{CachedObjects, VersionExpired};
 use crate::pod::Revision;
 
 /// An open watch.
@@ -23,13 +26,19 @@ pub(super) struct ObjectWatch {
     /// After the initial objects, the client has every change up to this version.
     version: Revision,
     timer: WatchTimer,
-    has_ended: bool,
+    end: Option<WatchEnd>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WatchEnd {
+    /// The client can continue from its version.
+    Closed,
+    /// The client must list again.
+    Expired,
 }
 
 struct InitialObjects {
-    objects: ObjectsByName,
-    /// The name of the last object that was sent.
-    last: Box<str>,
+    unsent: UnsentObjects,
     marks_end: bool,
 }
 
@@ -40,7 +49,7 @@ impl ObjectWatch {
     pub(super) fn new(
         request: ObjectRequest,
         parameters: WatchParameters,
-        current: &CachedObjects,
+        current: Ref<'_, CachedObjects>,
         cached: Receiver<CachedObjects>,
     ) -> Option<Self> {
         // The watch first sends the `initial` objects, if any, and then the changes after `version`.
@@ -48,22 +57,42 @@ impl ObjectWatch {
             // `StartAt` is shared with the watches of pods. Here, `AllPods` means all objects.
             StartAt::AllPods { .. } if current.version < request.not_older_than => return None,
             StartAt::AllPods { marks_end } => {
-                let objects = request.objects_in(current);
-                (Some(InitialObjects { objects, last: Box::default(), marks_end }), current.version)
+                (Some((request.objects_in(&current), marks_end)), current.version)
             }
             StartAt::Newest => (None, current.version),
-            StartAt::After(version) => (None, request.start_in(current, version)),
+            StartAt::After(version) => (None, request.start_in(&current, version)),
         };
+        let CachedObjects { replacements, failures, .. } = *current;
+        drop(current);
+
+        let initial = initial
+            .map(|(objects, marks_end)| InitialObjects { unsent: request.selected_in(&objects), marks_end });
         Some(Self {
             request,
             cached,
-            replacements: current.replacements,
-            failures: current.failures,
+            replacements,
+            failures,
             initial,
             version,
             timer: WatchTimer::start(parameters),
-            has_ended: false,
+            end: None,
         })
+    }
+
+    /// Counts the initial objects in a share until they are sent.
+    pub(super) fn count_in(&mut self, share: &Arc<Share>) {
+        if let Some(initial) = &mut self.initial {
+            initial.unsent.count_in(share);
+        }
+    }
+
+    /// Whether all initial objects have been sent.
+    pub(super) fn is_synced(&self) -> bool {
+        self.initial.as_ref().is_none_or(|initial| initial.unsent.is_empty())
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.end == Some(WatchEnd::Expired)
     }
 
     /// Waits for the next event for the client: first the initial objects, then changes and bookmarks.
@@ -74,25 +103,25 @@ impl ObjectWatch {
         }
 
         // `failures` grows when this server can no longer follow the objects at the API server. The watch
-        // then ends, and the client's next watch goes to the API server.
-        while !self.has_ended && self.cached.borrow().failures == self.failures {
+        // then ends. The next watch of a moved agent goes to the API server.
+        while self.end.is_none() && self.cached.borrow().failures == self.failures {
             match self.next_change() {
                 Ok(Some(event)) => return Some(event),
                 Ok(None) => {}
                 // The history lacks changes that the client needs. It gets 410, and lists again.
                 Err(VersionExpired) => {
-                    self.has_ended = true;
+                    self.end = Some(WatchEnd::Expired);
                     let status =
                         KubernetesStatus::expired(format!("too old resource version: {}", self.version));
-                    return Some(event("ERROR", &status.to_json().to_string()));
+                    return Some(error_event(&status));
                 }
             }
 
             // The client has all changes. Wait for another one, for the next bookmark, or for the timeout.
             tokio::select! {
-                changed = self.cached.changed() => self.has_ended = changed.is_err(),
+                changed = self.cached.changed() => self.end = changed.is_err().then_some(WatchEnd::Closed),
                 alarm = self.timer.elapsed() => {
-                    self.has_ended = alarm.ends;
+                    self.end = alarm.ends.then_some(WatchEnd::Closed);
                     if alarm.sends_bookmark {
                         return Some(self.bookmark(false));
                     }
@@ -105,11 +134,9 @@ impl ObjectWatch {
     /// Returns the event for the next initial object, and after the last one the bookmark that marks their
     /// end, if the client wants it. `None` after that.
     fn next_initial(&mut self) -> Option<Bytes> {
-        let InitialObjects { objects, last, marks_end } = self.initial.as_mut()?;
-        let mut rest = objects.range((Bound::Excluded(last.clone()), Bound::Unbounded));
-        if let Some((name, object)) = rest.find(|(_, object)| self.request.selects(object)) {
-            last.clone_from(name);
-            return Some(event("ADDED", &self.request.format().object(object)));
+        let InitialObjects { unsent, marks_end } = self.initial.as_mut()?;
+        if let Some(object) = unsent.pop() {
+            return Some(self.request.format().event("ADDED", &object));
         }
         let marks_end = *marks_end;
         self.initial = None;
@@ -146,17 +173,13 @@ impl ObjectWatch {
                 _ => None,
             };
             let object = last_selected.as_ref().unwrap_or(&change.after);
-            return Ok(Some(event(kind, &self.request.format().object(object))));
+            return Ok(Some(self.request.format().event(kind, object)));
         }
         self.version = self.version.max(cached.version);
         Ok(None)
     }
 
     fn bookmark(&self, ends_initial_events: bool) -> Bytes {
-        event("BOOKMARK", &self.request.format().bookmark(self.version, ends_initial_events))
+        self.request.format().bookmark_event(self.version, ends_initial_events)
     }
-}
-
-fn event(kind: &str, object: &str) -> Bytes {
-    format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n").into()
 }
