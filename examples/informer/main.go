@@ -1,9 +1,9 @@
-// Command agent prints the pods that come to its node and leave it. It uses an informer, and docs/porting.md ports it.
+// Command agent prints the pods that come to its node and leave it, with the team of their namespace. It uses informers,
+// and docs/porting.md ports it.
 package main
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"log"
 	"os"
@@ -17,7 +17,6 @@ import (
 )
 
 func main() {
-	flag.Parse()
 	log.Fatal(watchPods(context.Background()))
 }
 
@@ -26,13 +25,26 @@ func watchPods(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	client := kubernetes.NewForConfigOrDie(config)
+
+	cluster := informers.NewSharedInformerFactory(client, 0)
+	namespaces := cluster.Core().V1().Namespaces().Lister()
+	cluster.Start(ctx.Done())
+	cluster.WaitForCacheSync(ctx.Done())
+	onAdd := func(pod *corev1.Pod) {
+		team := "unknown"
+		if namespace, err := namespaces.Get(pod.Namespace); err == nil {
+			team = namespace.Labels["team"]
+		}
+		added(pod, team)
+	}
+
 	onNode := informers.WithTweakListOptions(func(options *metav1.ListOptions) {
 		options.FieldSelector = "spec.nodeName=" + os.Getenv("NODE_NAME")
 	})
-	factory := informers.NewSharedInformerFactoryWithOptions(kubernetes.NewForConfigOrDie(config), 0, onNode)
-	pods := factory.Core().V1().Pods().Informer()
+	pods := informers.NewSharedInformerFactoryWithOptions(client, 0, onNode).Core().V1().Pods().Informer()
 	_, err = pods.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc: func(object any) { added(object.(*corev1.Pod)) },
+		AddFunc: func(object any) { onAdd(object.(*corev1.Pod)) },
 		DeleteFunc: func(object any) {
 			if missed, ok := object.(cache.DeletedFinalStateUnknown); ok {
 				object = missed.Obj
@@ -47,6 +59,8 @@ func watchPods(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func added(pod *corev1.Pod) { fmt.Println("added", pod.Namespace+"/"+pod.Name) }
+func added(pod *corev1.Pod, team string) {
+	fmt.Printf("added %s/%s, team %s\n", pod.Namespace, pod.Name, team)
+}
 
-func deleted(pod *corev1.Pod) { fmt.Println("deleted", pod.Namespace+"/"+pod.Name) }
+func deleted(pod *corev1.Pod) { fmt.Printf("deleted %s/%s\n", pod.Namespace, pod.Name) }

@@ -6,10 +6,12 @@ use std::fs::{self, File};
 use std::process::Command;
 use std::time::Duration;
 
+use pods_api::wire::{encode_pod, parse_json};
+use pods_api_fake_apiserver::FakeApiServer;
 use pods_api_testnode::Clients;
+use serde_json::json;
 use tempfile::{NamedTempFile, TempDir};
 
-use super::manifest;
 use crate::harness::{ChildGuard, Setup, eventually, root, succeed};
 use crate::support::documents::{code_blocks, commands};
 
@@ -45,28 +47,54 @@ impl Project {
         self.run("git apply port.diff; go vet ./...; go build");
     }
 
-    /// Checks that the agent follows the pods once it is admitted, although it was denied at first.
-    fn expect_agent_to_work(&self, has_flag: bool) {
-        let setup = Setup::new().kubernetes().manifest("first.json", &manifest("first", 1));
-        let mut denying = setup.argument("--allow=uid=4242").listen();
+    /// Checks that the agent follows the pods and their namespaces once a rule with these options admits it,
+    /// although it was denied at first.
+    fn expect_agent_to_work(&self, options: &str) {
+        let api_server = FakeApiServer::new(|pod| {
+            encode_pod(&parse_json(pod.to_string().as_bytes()).unwrap()).unwrap().to_vec()
+        });
+        let label_shop = |team: &str| {
+            let metadata = json!({"name": "shop", "uid": "shop-1", "labels": {"team": team}});
+            api_server.cluster().put("namespaces", json!({"metadata": metadata}));
+        };
+        label_shop("red");
+        api_server.cluster().create("0");
+        let listener = api_server.listen();
+        let kubeconfig = self.0.path().join("kubeconfig");
+        let config = json!({
+            "clusters": [{"name": "c", "cluster": {"server": listener.url, "insecure-skip-tls-verify": true}}],
+            "users": [{"name": "u", "user": {"token": "t"}}],
+            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
+            "current-context": "x",
+        });
+        fs::write(&kubeconfig, config.to_string()).unwrap();
+        let source = ["--sources=apiserver", &format!("--kubeconfig={}", kubeconfig.display())];
+        let mut denying = Setup::new().kubernetes().arguments(&source).argument("--allow=uid=4242").listen();
+
         let output = NamedTempFile::new().unwrap();
         let mut agent = Command::new(self.0.path().join("agent"));
         agent.env("NODE_NAME", "node-1").env("PODS_API_SOCKET", denying.socket());
-        agent.args(has_flag.then(|| format!("--pods-socket={}", denying.kubernetes_socket().display())));
+        agent.env("PODS_API_KUBERNETES_SOCKET", denying.kubernetes_socket());
         let file = File::create(&output).unwrap();
         let _agent = ChildGuard(agent.stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap());
-        let expect = |text: &str| {
-            eventually(text, ADMISSION_TIMEOUT, || fs::read_to_string(&output).unwrap().find(text));
-        };
+        let has_printed = |text: &str| fs::read_to_string(&output).unwrap().contains(text);
+        let expect = |text: &str| eventually(text, ADMISSION_TIMEOUT, || has_printed(text).then_some(()));
         expect("uid=");
 
         denying.stop();
-        let server = denying.beside(&[&format!("--allow=uid={}", rustix::process::geteuid().as_raw())]);
-        expect("added default/first-node-1\n");
-        server.write_manifest("second.json", &manifest("second", 1));
-        expect("added default/second-node-1\n");
-        server.remove_manifest("first.json");
-        expect("deleted default/first-node-1\n");
+        let _server =
+            denying.beside(&[&format!("--allow=uid={}{options}", rustix::process::geteuid().as_raw())]);
+        expect("added shop/pod-0, team ");
+        // A pod can overtake a change of its namespace.
+        label_shop("blue");
+        let has_new_team = |number: usize| {
+            api_server.cluster().create(&number.to_string());
+            expect(&format!("added shop/pod-{number}, team "));
+            has_printed(", team blue\n")
+        };
+        assert!((1..100).any(has_new_team), "{}", fs::read_to_string(&output).unwrap());
+        api_server.cluster().delete("pods", "0");
+        expect("deleted shop/pod-0\n");
     }
 }
 
@@ -74,7 +102,7 @@ impl Project {
 fn informer_is_ported_to_the_kubernetes_socket() {
     let Some(project) = Project::new() else { return };
     project.apply_diff("## Point the informer at the socket");
-    project.expect_agent_to_work(true);
+    project.expect_agent_to_work(",resources=namespaces");
 }
 
 #[test]
@@ -83,7 +111,7 @@ fn informer_is_ported_to_the_library() {
     project.add_library();
     project.apply_diff("## Replace the informer with the library");
     project.run("go mod tidy; ! grep client-go go.mod");
-    project.expect_agent_to_work(false);
+    project.expect_agent_to_work("");
 }
 
 #[test]

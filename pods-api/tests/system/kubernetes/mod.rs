@@ -2,6 +2,7 @@
 
 pub(crate) mod informers;
 mod kubectl;
+mod lookups;
 mod prometheus;
 mod python;
 
