@@ -1,4 +1,4 @@
-// An informer, as agents use it. Prints one line for each event: its kind, and the pod's name and UID.
+// An informer, as agents use it. Prints one line for each event: its kind, and the object's name and UID.
 //
 // It is built with two versions of client-go and controller-runtime: go.mod has the newest, and go-0.34.mod those that most
 // agents still have.
@@ -36,11 +36,17 @@ func main() {
 	kubeconfig := flag.String("kubeconfig", "", "configuration of the server, in place of a socket")
 	node := flag.String("node", "", "name of the node whose pods are watched")
 	kind := flag.String("informer", "pods", "kind of informer: pods, protobuf (accepts no JSON), metadata or controller-runtime")
+	resource := flag.String("resource", "pods", "what to watch: pods, namespaces or nodes")
 	flag.Parse()
 	config, err := connection(*socket, *kubeconfig)
 	exitOn(err)
 	ctx := context.Background()
-	informer, err := start(ctx, *kind, config, fields.OneTermEqualSelector("spec.nodeName", *node))
+	selector := map[string]fields.Selector{
+		"pods":       fields.OneTermEqualSelector("spec.nodeName", *node),
+		"namespaces": fields.Everything(),
+		"nodes":      fields.OneTermEqualSelector("metadata.name", *node),
+	}[*resource]
+	informer, err := start(ctx, *kind, *resource, config, selector)
 	exitOn(err)
 	handler, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(pod any) { show("add", pod) },
@@ -68,15 +74,16 @@ func connection(socket, kubeconfig string) (*rest.Config, error) {
 	return &rest.Config{Host: "http://node", Dial: dial}, nil
 }
 
-func start(ctx context.Context, kind string, config *rest.Config, selector fields.Selector) (podInformer, error) {
+func start(ctx context.Context, kind, resource string, config *rest.Config, selector fields.Selector) (podInformer, error) {
 	if kind == "controller-runtime" {
-		pods := map[client.Object]controllercache.ByObject{&corev1.Pod{}: {Field: selector}}
-		objects, err := controllercache.New(config, controllercache.Options{ByObject: pods})
+		object := map[string]client.Object{"pods": &corev1.Pod{}, "namespaces": &corev1.Namespace{}, "nodes": &corev1.Node{}}[resource]
+		selected := map[client.Object]controllercache.ByObject{object: {Field: selector}}
+		objects, err := controllercache.New(config, controllercache.Options{ByObject: selected})
 		if err != nil {
 			return nil, err
 		}
 		go func() { exitOn(objects.Start(ctx)) }()
-		return objects.GetInformer(ctx, &corev1.Pod{})
+		return objects.GetInformer(ctx, object)
 	}
 	if kind == "protobuf" {
 		config.ContentType = "application/vnd.kubernetes.protobuf"
@@ -84,14 +91,18 @@ func start(ctx context.Context, kind string, config *rest.Config, selector field
 	}
 	selectNode := func(options *metav1.ListOptions) { options.FieldSelector = selector.String() }
 	var informer cache.SharedIndexInformer
+	watched := schema.GroupVersionResource{Version: "v1", Resource: resource}
 	if kind == "metadata" {
-		pods := schema.GroupVersionResource{Version: "v1", Resource: "pods"}
 		informer = metadatainformer.NewFilteredMetadataInformer(
-			metadata.NewForConfigOrDie(config), pods, metav1.NamespaceAll, 0, cache.Indexers{}, selectNode).Informer()
+			metadata.NewForConfigOrDie(config), watched, metav1.NamespaceAll, 0, cache.Indexers{}, selectNode).Informer()
 	} else {
 		factory := informers.NewSharedInformerFactoryWithOptions(
 			kubernetes.NewForConfigOrDie(config), 0, informers.WithTweakListOptions(selectNode))
-		informer = factory.Core().V1().Pods().Informer()
+		generic, err := factory.ForResource(watched)
+		if err != nil {
+			return nil, err
+		}
+		informer = generic.Informer()
 	}
 	go informer.RunWithContext(ctx)
 	return informer, nil

@@ -13,6 +13,7 @@ mod objects;
 mod query;
 mod reads;
 mod rules;
+mod socket;
 mod watches;
 mod world;
 mod writes;
@@ -34,6 +35,8 @@ const READS_PER_ROUND: usize = 60;
 struct Run {
     world: World,
     generator: Generator,
+    /// Chooses the requests for the socket, so that they do not change those of a seed for the agents.
+    socket_generator: Generator,
     findings: Findings,
 }
 
@@ -47,7 +50,12 @@ fn agents_get_the_answers_of_the_api_server() {
     let (seed, seconds) = (variable(SEED, 1), variable(SECONDS, 60));
     eprintln!("to repeat this run: {SEED}={seed} {SECONDS}={seconds} cargo xtask test -- differential");
     let Some(world) = World::start(Duration::from_secs(seconds)) else { return };
-    let mut run = Run { world, generator: Generator::new(seed), findings: Findings::default() };
+    let mut run = Run {
+        world,
+        generator: Generator::new(seed),
+        socket_generator: Generator::new(!seed),
+        findings: Findings::default(),
+    };
     let (start, mut rounds) = (Instant::now(), 0);
     for query in ["get", "list"].into_iter().flat_map(odd_queries) {
         run.compare_answers(&query);
@@ -61,10 +69,12 @@ fn agents_get_the_answers_of_the_api_server() {
         run.compare_first_events(odd_paths(account, "watch"));
     }
     run.check_rule_with_odd_paths();
+    run.compare_odd_queries_at_socket();
     while rounds < MIN_ROUNDS || start.elapsed().as_secs() < seconds {
         for _ in 0..READS_PER_ROUND {
             run.compare_read();
         }
+        run.compare_reads_at_socket();
         run.compare_watches();
         run.patch_and_read();
         run.check_rule();

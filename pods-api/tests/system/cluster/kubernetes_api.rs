@@ -1,5 +1,7 @@
 //! Clients of the API server get the same pods from pods-api.
 
+mod objects;
+
 use std::process::Command;
 
 use pods_api_testnode::{Component, NODE_NAME, Options, programs};

@@ -57,6 +57,11 @@ impl Informer {
         Self { name: name.to_owned(), _child: ChildGuard(child), lines, pods, gone, is_synced: false }
     }
 
+    /// For an informer that does not report when it is in sync, as that of Python.
+    pub(crate) fn without_sync_report(self) -> Self {
+        Self { is_synced: true, ..self }
+    }
+
     /// Reads the next event. A pod that has left must not come back.
     #[track_caller]
     fn read(&mut self, expected: &str) -> String {
@@ -88,6 +93,13 @@ impl Informer {
             self.read(&format!("{pods:?}"));
         }
     }
+
+    /// Waits until the informer gets a new state of this object.
+    #[track_caller]
+    pub(crate) fn wait_for_update(&mut self, (name, uid): (&str, &str)) {
+        let update = format!("update {name} {uid}");
+        while self.read(&update) != update {}
+    }
 }
 
 impl Informers {
@@ -115,7 +127,7 @@ impl Informers {
         of_python.arg(root().join("pods-api/tests/clients/python/informer.py"));
         of_python.args(["--node", node]).arg("--kubeconfig").arg(kubeconfig.path());
         of_java.arg(kubeconfig.path()).arg(node);
-        let mut all = vec![
+        let all = vec![
             of_go("client-go 0.37", &newest, true, "pods"),
             of_go("client-go 0.37, starting with a list", &newest, false, "pods"),
             of_go("only protobuf", &newest, true, "protobuf"),
@@ -127,10 +139,8 @@ impl Informers {
             of_go("controller-runtime 0.22", &older, false, "controller-runtime"),
             Informer::start("kube-rs", Command::new(kube_rs).env("KUBECONFIG", kubeconfig.path()).arg(node)),
             Informer::start("Java", &mut of_java),
-            Informer::start("Python", &mut of_python),
+            Informer::start("Python", &mut of_python).without_sync_report(),
         ];
-        // The informer of Python does not report when it is in sync.
-        all.last_mut()?.is_synced = true;
         Some(Self { all, _kubeconfig: kubeconfig })
     }
 
@@ -156,11 +166,8 @@ impl Informers {
 
     /// Waits until all informers get a new state of this pod.
     #[track_caller]
-    fn wait_for_update(&mut self, (name, uid): (&str, &str)) {
-        let update = format!("update {name} {uid}");
-        for informer in &mut self.all {
-            while informer.read(&update) != update {}
-        }
+    fn wait_for_update(&mut self, pod: (&str, &str)) {
+        self.all.iter_mut().for_each(|informer| informer.wait_for_update(pod));
     }
 }
 

@@ -1,4 +1,5 @@
-//! The differences that `docs/agents.md` lists, and the comparison of objects and errors that allows them.
+//! The differences that `docs/agents.md` and `docs/kubernetes-api.md` list, and the comparison of objects and
+//! errors that allows them.
 
 use serde_json::Value;
 
@@ -22,6 +23,8 @@ pub(super) enum Allowance {
     Tables,
     Encodings,
     Errors,
+    OtherNodes,
+    InvalidParameters,
 }
 
 const ROWS: [(Allowance, &str); 10] = [
@@ -37,6 +40,16 @@ const ROWS: [(Allowance, &str); 10] = [
     (Allowance::Errors, "Errors"),
 ];
 
+/// The rows of the table for the socket.
+const SOCKET_ROWS: [(Allowance, &str); 6] = [
+    (Allowance::OtherNodes, "Nodes"),
+    (Allowance::Versions, "Resource versions"),
+    (Allowance::Pages, "Pages"),
+    (Allowance::Encodings, "Encodings"),
+    (Allowance::Errors, "Errors"),
+    (Allowance::InvalidParameters, "Invalid parameters"),
+];
+
 /// What the API server sets when it creates a mirror.
 const OF_MIRROR: [&str; 5] = [
     "/spec/priority",
@@ -49,12 +62,20 @@ const OF_MIRROR: [&str; 5] = [
 /// The versions of the cache are times in microseconds.
 const MIN_VERSION_OF_CACHE: u64 = 1_000_000_000_000_000;
 
+/// The codes with which the API server rejects a parameter. An invalid resource version can get 500.
+const INVALID_CODES: [u16; 3] = [400, 422, 500];
+
 /// Our value and theirs.
 type Both = [Value; 2];
 
 impl Comparison {
-    /// In pass-through, turns each allowance but the view into a difference.
+    /// In pass-through, turns each allowance but the view into a difference. At the socket, does so with
+    /// those that its table lacks.
     pub(super) fn within_mode_of(mut self, query: &Query) -> Self {
+        let is_of_socket = |allowance: &Allowance| SOCKET_ROWS.iter().any(|(listed, _)| listed == allowance);
+        if let Some(other) = self.allowed.iter().find(|it| query.is_at_socket && !is_of_socket(it)) {
+            self.differ(&format!("{other:?}"), "a difference of moved agents", "one of the socket");
+        }
         // The selector of the view makes a list shorter, and appears in errors about the other selectors.
         let is_of_view = |allowance: &Allowance| match allowance {
             Allowance::View | Allowance::Pages | Allowance::Errors => query.is_narrowed(),
@@ -95,6 +116,14 @@ impl Comparison {
         false
     }
 
+    /// Whether the API server has rejected a parameter that the socket treats in another way.
+    pub(super) fn is_invalid(&mut self, query: &Query, ours: &Answer, theirs: &Answer) -> bool {
+        let is_invalid =
+            query.is_at_socket && ours.code != theirs.code && INVALID_CODES.contains(&theirs.code);
+        self.allowed.extend(is_invalid.then_some(Allowance::InvalidParameters));
+        is_invalid
+    }
+
     pub(super) fn errors(&mut self, ours: &Value, theirs: &Value) {
         let mut both = [ours.clone(), theirs.clone()];
         for place in ["/message", "/details", "/metadata"] {
@@ -115,8 +144,12 @@ impl Comparison {
         has_expired
     }
 
-    /// Whether the agent's view hides this object of the API server.
+    /// Whether the agent's view or the socket hides this object of the API server.
     pub(super) fn is_hidden(&mut self, query: &Query, object: &Value) -> bool {
+        if query.lacks_node(name_of(object)) {
+            self.allowed.insert(Allowance::OtherNodes);
+            return true;
+        }
         let is_hidden = query.is_narrowed() && is_far(name_of(object));
         self.allowed.extend(is_hidden.then_some(Allowance::View));
         is_hidden
@@ -218,9 +251,12 @@ fn remove_age(row: &mut Value) {
 
 #[test]
 fn documented_differences_are_exactly_the_allowed_ones() {
-    let page = std::fs::read_to_string(root().join("docs/agents.md")).unwrap();
-    let section =
-        page.split("\n## ").find(|section| section.starts_with("Differences from the API server\n"));
-    let rows = section.unwrap().lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
-    assert_eq!(rows.skip(2).map(str::trim).collect::<Vec<_>>(), ROWS.map(|(_, title)| title));
+    for (page, allowed) in [("docs/agents.md", &ROWS[..]), ("docs/kubernetes-api.md", &SOCKET_ROWS)] {
+        let text = std::fs::read_to_string(root().join(page)).unwrap();
+        let (_, rest) = text.split_once("## Differences from the API server\n").unwrap();
+        let section = rest.split("\n## ").next().unwrap();
+        let rows = section.lines().filter_map(|line| line.strip_prefix('|')?.split('|').next());
+        let titles: Vec<_> = allowed.iter().map(|(_, title)| *title).collect();
+        assert_eq!(rows.skip(2).map(str::trim).collect::<Vec<_>>(), titles, "{page}");
+    }
 }

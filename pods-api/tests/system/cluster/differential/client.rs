@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,8 @@ use hyper_util::rt::TokioIo;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
@@ -38,11 +39,17 @@ const RETRIES: usize = 10;
 
 /// One of the two servers.
 pub(super) struct Endpoint {
-    address: SocketAddr,
-    tls: TlsConnector,
+    /// The value of the header `Host`.
+    address: String,
+    transport: Transport,
     /// The last connection of each token, and when it was used.
     idle: RefCell<HashMap<String, (Connection, Instant)>>,
     runtime: Runtime,
+}
+
+enum Transport {
+    Tls(SocketAddr, TlsConnector),
+    Socket(PathBuf),
 }
 
 type Connection = http1::SendRequest<Full<Bytes>>;
@@ -83,11 +90,11 @@ impl<'a> Call<'a> {
         Self { method, body: Some(body), ..Self::get(token, target) }
     }
 
-    fn request(self, host: SocketAddr) -> Request<Full<Bytes>> {
+    fn request(self, host: &str) -> Request<Full<Bytes>> {
         let mut request = Request::builder()
             .method(self.method)
             .uri(self.target)
-            .header(header::HOST, host.to_string())
+            .header(header::HOST, host)
             .header(header::AUTHORIZATION, format!("Bearer {}", self.token));
         if !self.accept.is_empty() {
             request = request.header(header::ACCEPT, self.accept);
@@ -116,9 +123,21 @@ impl Endpoint {
         #[expect(deprecated, reason = "it lacks post-quantum algorithms, as pods-api does")]
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+        Self::with(
+            address,
+            Transport::Tls(address.parse().unwrap(), Arc::new(config.with_no_client_auth()).into()),
+        )
+    }
+
+    /// The socket of pods-api, which ignores the tokens of calls.
+    pub(super) fn at_socket(path: PathBuf) -> Self {
+        Self::with("node", Transport::Socket(path))
+    }
+
+    fn with(address: &str, transport: Transport) -> Self {
         Self {
-            address: address.parse().unwrap(),
-            tls: Arc::new(config.with_no_client_auth()).into(),
+            address: address.to_owned(),
+            transport,
             idle: RefCell::default(),
             runtime: tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(1)
@@ -168,19 +187,21 @@ impl Endpoint {
         {
             return sender;
         }
-        let socket = TcpStream::connect(self.address).await.unwrap();
-        socket.set_nodelay(true).unwrap();
-        let socket = self.tls.connect(self.address.ip().into(), socket).await.unwrap();
-        let (sender, connection) = http1::handshake(TokioIo::new(socket)).await.unwrap();
-        tokio::spawn(connection.with_upgrades());
-        sender
+        match &self.transport {
+            Transport::Tls(address, tls) => {
+                let socket = TcpStream::connect(address).await.unwrap();
+                socket.set_nodelay(true).unwrap();
+                handshake(tls.connect(address.ip().into(), socket).await.unwrap()).await
+            }
+            Transport::Socket(path) => handshake(UnixStream::connect(path).await.unwrap()).await,
+        }
     }
 
     async fn send(&self, call: Call<'_>) -> (Response<Incoming>, Connection) {
         let mut retries = 0..RETRIES;
         loop {
             let mut sender = self.connection(call.token).await;
-            let response = sender.send_request(call.request(self.address)).await;
+            let response = sender.send_request(call.request(&self.address)).await;
             let response =
                 response.unwrap_or_else(|error| panic!("{}{}: {error}", self.address, call.target));
             let delay =
@@ -203,6 +224,12 @@ impl EventStream {
         self.events.extend(std::iter::from_fn(|| self.arrivals.try_recv().ok()));
         self.events.len() > before
     }
+}
+
+async fn handshake(socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Connection {
+    let (sender, connection) = http1::handshake(TokioIo::new(socket)).await.unwrap();
+    tokio::spawn(connection.with_upgrades());
+    sender
 }
 
 fn head_of(response: &Response<Incoming>) -> Answer {

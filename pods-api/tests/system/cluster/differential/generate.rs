@@ -86,7 +86,7 @@ pub(super) struct Generator {
     seed: u64,
     choices: u64,
     /// Whether the current request has a part that few clients send.
-    is_unusual: bool,
+    pub(super) is_unusual: bool,
 }
 
 impl Generator {
@@ -155,8 +155,18 @@ impl Generator {
             parameters.push(("includeObject", self.pick_text("|None|Object|Metadata").to_owned()));
         }
         let is_web_socket = verb == "watch" && self.one_in(3);
-        let mut query =
-            Query { account, view, verb, key, path, parameters, version: None, accept, is_web_socket };
+        let mut query = Query {
+            account,
+            view,
+            verb,
+            key,
+            path,
+            parameters,
+            version: None,
+            accept,
+            is_web_socket,
+            is_at_socket: false,
+        };
         self.choose_start(&mut query, world);
         if self.one_in(12) {
             let mut paths = spellings(&query);

@@ -19,6 +19,8 @@ pub(super) struct Query {
     pub(super) version: Option<Version>,
     pub(super) accept: String,
     pub(super) is_web_socket: bool,
+    /// Whether pods-api gets it at its socket, from root. The API server gets it from the account.
+    pub(super) is_at_socket: bool,
 }
 
 /// The parameter `resourceVersion` for each server. Both mean the same moment.
@@ -46,6 +48,7 @@ impl Query {
             version: None,
             accept,
             is_web_socket: false,
+            is_at_socket: false,
         }
     }
 
@@ -116,13 +119,24 @@ impl Query {
             && self.required("spec.nodeName").map_or(self.view == "node", |node| node == NODE_NAME)
     }
 
+    /// Whether the socket does not have the object with this name, because it is another Node.
+    pub(super) fn lacks_node(&self, name: &str) -> bool {
+        self.is_at_socket && self.key.resource == "nodes" && !["", NODE_NAME].contains(&name)
+    }
+
     /// What requests with the same fault have in common.
     pub(super) fn kind(&self) -> String {
         format!(
             "{} {}{}",
             self.verb,
             self.key.resource,
-            if self.is_pass_through() { " in pass-through" } else { "" }
+            if self.is_pass_through() {
+                " in pass-through"
+            } else if self.is_at_socket {
+                " at the socket"
+            } else {
+                ""
+            }
         )
     }
 

@@ -42,7 +42,11 @@ impl Run {
 
 fn compare(world: &World, our_query: &Query, query: &Query) -> Comparison {
     let mut comparison = Comparison::default();
-    let (ours, our_pages) = read(world, &world.ours, our_query, &our_query.our_target());
+    let (ours, our_pages) = read(world, world.ours_for(query), our_query, &our_query.our_target());
+    if query.verb == "get" && query.lacks_node(query.key.name) && ours.code == 403 {
+        comparison.allowed.insert(Allowance::OtherNodes);
+        return comparison;
+    }
     let (mut theirs, mut their_pages) = read(world, &world.theirs, query, &query.their_target());
     if ours.code == 200
         && ours.content_type != theirs.content_type
@@ -51,7 +55,10 @@ fn compare(world: &World, our_query: &Query, query: &Query) -> Comparison {
         comparison.allowed.insert(Allowance::Encodings);
         (theirs, their_pages) = read(world, &world.theirs, &query, &query.their_target());
     }
-    if !comparison.has_expired(query, &ours.body, &theirs.body) && comparison.heads(&ours, &theirs) {
+    if !comparison.has_expired(query, &ours.body, &theirs.body)
+        && !comparison.is_invalid(query, &ours, &theirs)
+        && comparison.heads(&ours, &theirs)
+    {
         if our_pages == 1 && their_pages > 1 {
             comparison.allowed.insert(Allowance::Pages);
         } else if our_pages != their_pages && !query.is_narrowed() && query.version.is_none() {

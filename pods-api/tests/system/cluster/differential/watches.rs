@@ -18,6 +18,7 @@ use super::world::{RESOURCES, World, name_of, version_of};
 use crate::harness::eventually;
 
 const WATCHES: usize = 24;
+const WATCHES_AT_SOCKET: usize = 10;
 const PATCHES: usize = 8;
 const SILENCE: Duration = Duration::from_millis(150);
 /// How long a watch can lack an event that its server has.
@@ -35,6 +36,10 @@ struct WatchPair {
 impl Run {
     pub(super) fn compare_watches(&mut self) {
         let mut pairs: Vec<_> = (0..WATCHES).map(|_| self.open_watch()).collect();
+        for _ in 0..WATCHES_AT_SOCKET {
+            let query = self.query_at_socket("watch");
+            pairs.push(WatchPair::open(&self.world, query));
+        }
         let guest = self.generator.pick(&GUESTS);
         self.world.create_or_delete(&self.world.theirs, self.world.admin(), guest);
         self.settle(guest.resource, &mut pairs);
@@ -111,7 +116,7 @@ fn listed_version(world: &World, watch: &Query) -> Option<Version> {
 
 impl WatchPair {
     fn open(world: &World, query: Query) -> Self {
-        let ours = world.ours.watch(query.call(world, &query.our_target()));
+        let ours = world.ours_for(&query).watch(query.call(world, &query.our_target()));
         let theirs = |query: &Query| world.theirs.watch(query.call(world, &query.their_target()));
         let in_json = query.only_in(JSON).filter(|in_json| in_json.accept != query.accept);
         Self { ours, theirs: theirs(&query), theirs_in_json: in_json.as_ref().map(theirs), query }
@@ -130,6 +135,7 @@ impl WatchPair {
         comparison.allowed.extend(in_json.map(|_| Allowance::Encodings));
         let theirs = in_json.unwrap_or(&self.theirs);
         if comparison.has_expired(query, first_object(ours), first_object(theirs))
+            || comparison.is_invalid(query, &ours.head, &theirs.head)
             || !comparison.heads(&ours.head, &theirs.head)
         {
             return comparison;

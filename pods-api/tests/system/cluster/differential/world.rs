@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::client::{Call, Endpoint};
 use super::findings::Comparison;
 use super::objects::{self, GUEST_POD, GUESTS, Key, OBSERVER, STATIC_POD, is_far};
+use super::query::Query;
 use crate::cluster::PROXY;
 use crate::cluster::served::TIMEOUT;
 use crate::harness::{BINARY, ChildGuard, eventually};
@@ -28,6 +29,7 @@ const CLUSTER_AUTHORITY: &str = "/etc/kubernetes/pki/ca.crt";
 
 pub(super) struct World {
     pub(super) ours: Endpoint,
+    socket: Endpoint,
     pub(super) theirs: Endpoint,
     /// By account and view.
     tokens: BTreeMap<(&'static str, &'static str), String>,
@@ -74,7 +76,9 @@ impl World {
         let authorities = node.path("/run/pods-api/agent/ca.crt");
         eventually("pods-api to listen", TIMEOUT, || authorities.exists().then_some(()));
         let ours = Endpoint::new(PODS_API, &authorities);
-        let mut world = Self { ours, theirs, tokens, moments: BTreeMap::new(), _server: server, _node: node };
+        let socket = Endpoint::at_socket(node.path("/run/pods-api/kubernetes.sock"));
+        let mut world =
+            Self { ours, socket, theirs, tokens, moments: BTreeMap::new(), _server: server, _node: node };
         // The kubelet completes a status in the next sync of the pod. A change makes that happen now, and not
         // in a minute.
         world.settle("pods");
@@ -89,6 +93,11 @@ impl World {
             world.settle(resource);
         }
         Some(world)
+    }
+
+    /// Where pods-api gets a request.
+    pub(super) fn ours_for(&self, query: &Query) -> &Endpoint {
+        if query.is_at_socket { &self.socket } else { &self.ours }
     }
 
     pub(super) fn token(&self, account: &'static str, view: &'static str) -> &str {
@@ -247,7 +256,7 @@ fn start_server(node: &TestNode, token: &str) -> ChildGuard {
     fs::write(node.path(KUBECONFIG), config.to_string()).unwrap();
     let mut server = node.command(BINARY).unwrap();
     server.args(["serve", "--node-name=node-1", "--kubeconfig", KUBECONFIG, "--kubernetes-listen", PODS_API]);
-    server.arg(format!("--allow=serviceaccount=default/{},profile=no-env", objects::RULED));
+    server.arg(format!("--allow=serviceaccount=default/{},profile=no-env;uid=0", objects::RULED));
     server.arg("--cgroup-root").arg(node.cgroup_root());
     ChildGuard(server.stderr(File::create(node.log_path(Component::PodsApi)).unwrap()).spawn().unwrap())
 }
