@@ -412,6 +412,13 @@ fn new_pods_on_a_kubernetes_node_share_their_reads() {
     assert!((1.0..200.0).contains(&reads), "{new_pods}");
 }
 
+#[test]
+#[ignore = "cargo xtask release runs it"]
+fn informer_on_a_kubernetes_node_gets_all_namespaces_at_the_socket() {
+    let Some(socket) = run_on_kubernetes_node("socket", &["--quick"]) else { return };
+    assert_budgets_are_measured(&socket);
+}
+
 /// The value of a cell in the tables of an experiment with one round.
 fn figure(experiment: &Value, row: &str, column: &str) -> f64 {
     let tables = experiment["tables"].as_array().unwrap();

@@ -19,7 +19,7 @@ const DOCUMENT: &str = "docs/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
 /// needs several callers that the server can distinguish.
-const EXPERIMENTS: [(&str, bool); 16] = [
+const EXPERIMENTS: [(&str, bool); 18] = [
     ("compare", false),
     ("density", false),
     ("namespaces", true),
@@ -29,6 +29,8 @@ const EXPERIMENTS: [(&str, bool); 16] = [
     ("neighbour", true),
     ("detect", true),
     ("kernel", true),
+    ("lookups", true),
+    ("socket", true),
     ("cluster", true),
     ("dense", true),
     ("informers", true),
@@ -69,9 +71,20 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         setup::ensure(Purpose::Containers)?;
     }
     if is_root
-        && ["namespaces", "new-pods", "cluster", "dense", "informers", "shipper", "fleet", "moved", "chart"]
-            .into_iter()
-            .any(is_wanted)
+        && [
+            "namespaces",
+            "new-pods",
+            "socket",
+            "cluster",
+            "dense",
+            "informers",
+            "shipper",
+            "fleet",
+            "moved",
+            "chart",
+        ]
+        .into_iter()
+        .any(is_wanted)
     {
         setup::ensure(Purpose::Cluster)?;
     }

@@ -35,7 +35,9 @@ const (
 
 var (
 	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
-	count      = flag.Int("create", 0, "create this many namespaces")
+	httpSocket = flag.String("kubernetes-socket", "", "the socket of the Kubernetes API of pods-api, in place of a configuration")
+	count      = flag.Int("create", 0, "create the namespaces with numbers below this one")
+	lowest     = flag.Int("first", 0, "the number of the first namespace to create")
 	isRelay    = flag.Bool("relay", false, "print the address of a relay to the API server, and serve until the input ends")
 	podCount   = flag.Int("pods", 0, "create this many pods")
 	isAtOnce   = flag.Bool("at-once", false, "create all pods at once")
@@ -46,7 +48,7 @@ var (
 
 func main() {
 	flag.Parse()
-	config, err := clientcmd.BuildConfigFromFlags("", *kubeconfig)
+	config, err := connection()
 	check(err)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
 	defer cancel()
@@ -60,6 +62,16 @@ func main() {
 	default:
 		fill(ctx, config)
 	}
+}
+
+func connection() (*rest.Config, error) {
+	if *httpSocket == "" {
+		return clientcmd.BuildConfigFromFlags("", *kubeconfig)
+	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", *httpSocket)
+	}
+	return &rest.Config{Host: "http://node", Dial: dial}, nil
 }
 
 // fill runs an informer with the defaults of client-go.
@@ -87,7 +99,7 @@ func create(ctx context.Context, config *rest.Config) {
 	var workers sync.WaitGroup
 	for first := range parallelRequests {
 		workers.Go(func() {
-			for number := first; number < *count; number += parallelRequests {
+			for number := *lowest + first; number < *count; number += parallelRequests {
 				namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("team-%d", number)}}
 				_, err := namespaces.Create(ctx, namespace, metav1.CreateOptions{FieldManager: "kubectl-create"})
 				check(err)

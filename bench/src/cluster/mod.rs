@@ -19,6 +19,7 @@ mod saturated;
 mod server;
 mod shipper;
 mod single_calls;
+mod socket_sync;
 mod tracer;
 
 use std::time::{Duration, Instant};
@@ -39,6 +40,7 @@ pub(crate) use new_pods::{NewPodOptions, new_pods};
 pub(crate) use saturated::{compare_latencies, saturate};
 pub(crate) use shipper::{ShipperOptions, shipper};
 use single_calls::{SingleCallOptions, SingleCalls};
+pub(crate) use socket_sync::{SocketOptions, socket};
 
 /// How long to wait after a start or after new connections, until the server is at rest.
 const SETTLE: Duration = Duration::from_secs(2);

@@ -12,14 +12,14 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::cluster::{
-    ClusterOptions, DenseOptions, InformerOptions, NewPodOptions, ShipperOptions, cluster, dense, informers,
-    new_pods, shipper,
+    ClusterOptions, DenseOptions, InformerOptions, NewPodOptions, ShipperOptions, SocketOptions, cluster,
+    dense, informers, new_pods, shipper, socket,
 };
 use crate::compare::{CompareOptions, compare};
 use crate::density::{DensityOptions, density};
 use crate::detect::detect;
 use crate::fleet::{FleetOptions, MovedOptions, chart, fleet, moved};
-use crate::kernel::kernel;
+use crate::kernel::{kernel, lookups};
 use crate::launch;
 use crate::namespaces::{NamespaceOptions, namespaces};
 use crate::neighbour::{neighbour, run_greedy_caller};
@@ -68,6 +68,10 @@ enum DevelopmentCommand {
     Detect(ExperimentCommand<()>),
     /// Measure the cost of identifying callers, and of the eBPF programs. Needs root.
     Kernel(ExperimentCommand<()>),
+    /// Compare a lookup over HTTP with one over gRPC. Needs root.
+    Lookups(ExperimentCommand<()>),
+    /// Compare the first sync of an informer of namespaces at the socket with that at the API server. Needs root.
+    Socket(ExperimentCommand<SocketOptions>),
     /// Compare pods-api with the kubelet on a Kubernetes node with many pods. Needs root.
     Cluster(ExperimentCommand<ClusterOptions>),
     /// Measure what pods-api costs a Kubernetes node with many running pods and short jobs. Needs root.
@@ -136,6 +140,8 @@ fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
         Command::Peaks(command) => command.execute(peaks)?,
         Command::Detect(command) => command.execute(|(), setup| detect(setup))?,
         Command::Kernel(command) => command.execute(|(), setup| kernel(setup))?,
+        Command::Lookups(command) => command.execute(|(), setup| lookups(setup))?,
+        Command::Socket(command) => command.execute(socket)?,
         Command::Cluster(command) => command.execute(cluster)?,
         Command::Dense(command) => command.execute(dense)?,
         Command::Informers(command) => command.execute(informers)?,

@@ -4,6 +4,7 @@
 mod annotate;
 mod containers;
 mod dense;
+mod http_lookups;
 mod lookups;
 mod programs;
 mod sandbox;
@@ -21,6 +22,7 @@ use crate::load;
 use crate::measure::Usage;
 use crate::report::{Experiment, Figures, Sample, Unit};
 use crate::setup::ExperimentSetup;
+pub(crate) use http_lookups::lookups;
 use lookups::look_up;
 use programs::{ProgramStatistics, RunTime};
 use sandbox::SandboxCgroup;

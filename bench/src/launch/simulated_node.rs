@@ -70,6 +70,15 @@ impl SimulatedNode {
 
     /// Starts a server and waits until it lists all pods.
     pub(crate) fn start(&self, program: &ServerProgram) -> anyhow::Result<RunningServer> {
+        self.start_with(program, &[])
+    }
+
+    /// As [`SimulatedNode::start`], with further arguments.
+    pub(crate) fn start_with(
+        &self,
+        program: &ServerProgram,
+        further: &[&str],
+    ) -> anyhow::Result<RunningServer> {
         let directory = self.directory.path().join(program.name);
         let [socket, manifests, staging] =
             ["pods.sock", "manifests", "staging"].map(|name| directory.join(name));
@@ -83,6 +92,7 @@ impl SimulatedNode {
             command = launch::command(&std::env::current_exe()?, self.server_cpu);
             command.args(["serve", program.name]).args([&socket, &manifests]);
         }
+        command.args(further);
         let pod_changer = PodChanger::new(&manifests, &staging, &self.manifests)?;
         let cgroups = ServerCgroups::create(self.cpu_quota)?;
         let mut server = RunningServer::spawn(program.name, command, socket, cgroups)?;
