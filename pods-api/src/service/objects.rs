@@ -1,6 +1,7 @@
 //! Decides which of the namespaces and the Node a caller may read as whole objects.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::admission::Service;
 use super::caller::Caller;
@@ -21,25 +22,21 @@ pub(crate) struct VisibleObjects {
 }
 
 impl Service {
-    /// Returns what the rule of a caller shows of a kind.
+    /// Returns the grant of a caller that reads a kind.
     ///
     /// # Errors
-    /// The rule does not have that resource.
-    pub(crate) fn visible_objects(
-        &self,
-        caller: &Caller,
-        kind: ObjectKind,
-    ) -> Result<VisibleObjects, Refusal> {
+    /// Its rule or entry does not have that resource.
+    pub(crate) fn grant_of_objects(&self, caller: &Caller, kind: ObjectKind) -> Result<Arc<Grant>, Refusal> {
         let grant = self.grant(caller)?;
         let resource = match kind {
             ObjectKind::Node => ClusterResource::Nodes,
             ObjectKind::Namespace => ClusterResource::Namespaces,
         };
         if !grant.resources.contains(&resource) {
-            let reason = format!("{} (seen as: {})", how_to_allow(grant, resource), caller.peer);
+            let reason = format!("{} (seen as: {})", how_to_allow(caller, grant, resource), caller.peer);
             return Err(self.refuse(caller, Refusal::Forbidden(reason)));
         }
-        Ok(VisibleObjects::of(grant, kind))
+        Ok(Arc::clone(grant))
     }
 }
 
@@ -59,16 +56,22 @@ impl VisibleObjects {
 }
 
 /// Names the setting that allows a resource, beside those that the rule has.
-fn how_to_allow(grant: &Grant, resource: ClusterResource) -> String {
+fn how_to_allow(caller: &Caller, grant: &Grant, resource: ClusterResource) -> String {
     let wanted =
         ClusterResource::ALL.into_iter().filter(|it| *it == resource || grant.resources.contains(it));
     let names: Vec<_> = wanted.map(ClusterResource::as_str).collect();
-    format!(
-        "{} is forbidden: the rule for this caller, {:?}, does not have this resource; set resources: [{}] in its \
-         entry, or resources={} in its --allow rule",
-        resource.as_str(),
-        grant.rule,
-        names.join(", "),
-        names.join("+"),
-    )
+    let resource = resource.as_str();
+    match caller.decision().and_then(|decision| decision.entry()) {
+        Some(entry) => format!(
+            "{resource} is forbidden: the entry {:?} does not have this resource; set resources: [{}] there",
+            entry.name,
+            names.join(", ")
+        ),
+        None => format!(
+            "{resource} is forbidden: the rule for this caller, --allow {:?}, does not have this resource; give it \
+             the option resources={}",
+            grant.rule,
+            names.join("+")
+        ),
+    }
 }

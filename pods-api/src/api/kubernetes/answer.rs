@@ -19,6 +19,7 @@ use super::format::PodFormat;
 use super::list::PodList;
 use super::lookup::LookupState;
 use super::mirrors::Mirrors;
+use super::objects::ListedRules;
 use super::open_watch::{OpenWatch, WatchDescription};
 use super::options::{ListOptions, StartAt, WatchParameters};
 use super::publications::WatchNotifier;
@@ -47,6 +48,7 @@ pub(crate) struct KubernetesApi {
     pub(crate) notifier: WatchNotifier,
     pub(crate) requests: Arc<KubernetesRequestCounters>,
     pub(super) lookups: LookupState,
+    pub(super) listed_rules: ListedRules,
 }
 
 /// A list with the timer of its request. The pods are encoded while the list is sent, so the timer runs until
@@ -67,7 +69,14 @@ impl Iterator for TimedList {
 impl KubernetesApi {
     pub(crate) fn new(service: Arc<Service>, timeline: PodTimeline) -> Self {
         let notifier = WatchNotifier::new();
-        Self { service, timeline, notifier, requests: Arc::default(), lookups: LookupState::default() }
+        Self {
+            service,
+            timeline,
+            notifier,
+            requests: Arc::default(),
+            lookups: LookupState::default(),
+            listed_rules: ListedRules::default(),
+        }
     }
 
     /// Answers a request of `caller`. Does not look at the request's body. A request for pods never waits.

@@ -122,9 +122,7 @@ fn rule_must_name_the_resource_and_the_method() {
     assert_eq!(socket.names("/api/v1/nodes"), ["node-1"]);
     assert_status(&socket.get("/api/v1/nodes?watch=1").json(), 403, "leaves watch out of its methods");
     for target in [NAMESPACES, "/api/v1/namespaces/shop"] {
-        let status = socket.get(target).json();
-        assert_status(&status, 403, "resources: [namespaces, nodes] in its entry");
-        assert_status(&status, 403, "resources=namespaces+nodes in its --allow rule");
+        assert_status(&socket.get(target).json(), 403, "give it the option resources=namespaces+nodes");
     }
     assert_eq!(cluster.requests()[0], 0, "a refused request starts no watch");
 }
@@ -156,9 +154,9 @@ fn rule_hides_other_namespaces_and_the_copies_of_objects() {
 }
 
 #[test]
-fn informer_continues_after_a_restart_in_an_outage() {
+fn informer_lists_again_after_a_restart_in_an_outage_because_its_rule_may_be_new() {
     let cluster = Cluster::new();
-    let mut socket = Socket::start(&cluster, BOTH, &[]);
+    let mut socket = Socket::start(&cluster, &format!("{BOTH},namespaces=shop"), &[]);
     assert_eq!(socket.names("/api/v1/nodes"), ["node-1"]);
     let from_now = format!("{NAMESPACES}?watch=1&resourceVersion={}", socket.version());
     let mut watch = socket.get(&from_now);
@@ -167,8 +165,9 @@ fn informer_continues_after_a_restart_in_an_outage() {
     assert!(socket.server.stop().success());
     assert_eq!(watch.event(), None);
     let socket = Socket::start(&cluster, BOTH, &[]);
-    let mut watch = socket.get(&from_now);
+    assert_eq!(socket.get(&from_now).event().unwrap().1["code"], 410);
     assert_eq!(socket.names(NAMESPACES), ["bank", "kube-system", "shop"]);
+    let mut watch = socket.get(&from_now);
     assert_eq!(socket.names("/api/v1/nodes"), ["node-1"]);
 
     cluster.api_server.set_unreachable(false);

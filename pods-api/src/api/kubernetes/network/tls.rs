@@ -121,7 +121,9 @@ impl<'a> TlsSession<'a> {
                 answer_agent(request.map(|()| body), received_at).await
             }
             Ok(None) => self.answer_by_rules(&caller, None, &request, received_at).await,
-            Err(wrong_label) => self.answer_by_rules(&caller, Some(&wrong_label), &request, received_at).await,
+            Err(wrong_label) => {
+                self.answer_by_rules(&caller, Some(&wrong_label), &request, received_at).await
+            }
         }
     }
 

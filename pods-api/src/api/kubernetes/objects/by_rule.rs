@@ -16,7 +16,7 @@ use super::super::answer::{KubernetesApi, RETRY_SOON, json_response};
 use super::super::counters::RequestKind;
 use super::super::form::{Encoding, Form};
 use super::super::open_watch::{OpenWatch, WatchDescription};
-use super::super::options::{ListOptions, Parameters};
+use super::super::options::{ListOptions, Parameters, StartAt, WatchParameters};
 use super::super::status::KubernetesStatus;
 use super::super::upgrade::asks_for_web_socket;
 use super::fields::ObjectFields;
@@ -26,7 +26,7 @@ use super::{NotCached, ObjectAnswer, ObjectQuery, ObjectRequest};
 use crate::apiserver::SLOW_RESPONSE;
 use crate::objects::ObjectKind;
 use crate::pod::Revision;
-use crate::service::Caller;
+use crate::service::{Caller, VisibleObjects};
 use crate::watch::{WantedKind, WatchKind};
 use crate::wire::Mask;
 
@@ -85,7 +85,8 @@ impl KubernetesApi {
         let RuledObjectRequest { objects: mut request, exact } = request;
         let ObjectRequest { kind, query, not_older_than, .. } = request;
         let is_watch = matches!(query, ObjectQuery::Watch(_));
-        request.visible = self.service.visible_objects(caller, kind)?;
+        let grant = self.service.grant_of_objects(caller, kind)?;
+        request.visible = VisibleObjects::of(&grant, kind);
         request.is_only_metadata = Form::of_request(headers, Encoding::JsonWithoutTables)? == Form::Metadata;
         if is_watch && asks_for_web_socket(headers) {
             // As for pods.
@@ -105,6 +106,8 @@ impl KubernetesApi {
         // A moved agent can watch from a version that the cache has yet to reach. This caller has all versions
         // from this server, so a newer one is of another cluster, or was lost in a crash.
         let is_ahead = not_older_than > wanted.cache().version();
+        let resumes = matches!(query, ObjectQuery::Watch(WatchParameters { start: StartAt::After(_), .. }));
+        let is_expired = is_ahead || (resumes && !self.listed_rules.contains(&grant, kind));
         let body = match request.read(wanted.cache()) {
             Err(NotCached::List) => return Err(not_listed(&wanted, has_details)),
             Err(NotCached::Object) if kind == ObjectKind::Node && name != wanted.node.as_str() => {
@@ -112,7 +115,7 @@ impl KubernetesApi {
                 return Err(forbidden(kind, &format!("this server has only its own Node, {}", wanted.node)));
             }
             Err(NotCached::Object) => return Err(KubernetesStatus::object_not_found(kind.resource(), &name)),
-            Ok(ObjectAnswer::Watch(watch)) if !is_ahead => {
+            Ok(ObjectAnswer::Watch(watch)) if !is_expired => {
                 let description = WatchDescription {
                     kind: WatchKind::KubernetesObjects(kind.resource()),
                     timeline: None,
@@ -134,6 +137,9 @@ impl KubernetesApi {
             Ok(object @ ObjectAnswer::Object(_)) => object.into_body(),
             Err(NotCached::Version) | Ok(_) => return Err(expired(not_older_than)),
         };
+        if !is_expired {
+            self.listed_rules.insert(&grant, kind);
+        }
         Ok(json_response(body))
     }
 
@@ -178,6 +184,6 @@ fn forbidden(kind: ObjectKind, reason: &str) -> KubernetesStatus {
 
 fn expired(version: Revision) -> KubernetesStatus {
     KubernetesStatus::expired(format!(
-        "this server does not have the resource version {version}; list again without it"
+        "this server cannot serve the resource version {version}; list again without it"
     ))
 }

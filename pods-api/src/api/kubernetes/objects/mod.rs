@@ -8,6 +8,7 @@ mod by_rule;
 mod fields;
 mod format;
 mod list;
+mod listed_rules;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -24,6 +25,7 @@ pub(crate) use self::by_rule::RuledObjectRequest;
 use self::fields::ObjectFields;
 use self::format::ObjectFormat;
 use self::list::{ObjectList, UnsentObjects};
+pub(super) use self::listed_rules::ListedRules;
 use self::watch::ObjectWatch;
 use super::options::{StartAt, WatchParameters};
 use crate::objects::{CachedObjects, ClusterObject, ObjectCache, ObjectKind, ObjectsByName};
