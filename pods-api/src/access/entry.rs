@@ -245,6 +245,7 @@ mod tests {
             ("profile:\nmethods: null\nenabled: true\n---\n", format!("{all},profile=redacted")),
             ("profile: no-env", format!("{all},profile=no-env")),
             ("profile: ''", all.to_owned()),
+            ("resources: [namespaces, nodes]", format!("{all},resources=namespaces+nodes,profile=redacted")),
             (
                 "fields: [metadata, status.phase]\nnamespaces: [a, '1']\nmethods: [watch]",
                 "methods=watch,namespaces=a+1,fields=metadata+status.phase,profile=redacted".to_owned(),
@@ -281,6 +282,7 @@ mod tests {
             ("fields: ['spec,resources=nodes']", "line 2: fields: \"spec,resources=nodes\" is not a single"),
             ("fields: ['metadata.labels.`a']", "line 2: fields: "),
             ("methods: [put]", "line 2: methods: \"put\" is none of"),
+            ("resources: [pods]", "line 2: resources: "),
             ("profile: none", "line 2: profile: "),
             ("enabled: 'false'", "line 2: enabled must be true or false"),
             ("---\nserviceAccount: shop/db", "line 3: the entry has ended here"),
