@@ -41,8 +41,8 @@ pub(crate) struct CachedObjects {
     pub(crate) replacements: u64,
     /// Counts the lists, also those that have found no change.
     pub(crate) lists: u64,
-    /// When the last list began, if the API server has answered it with its latest state.
-    pub(super) consistent_list: Option<ReadStart>,
+    /// When the last list began.
+    pub(super) last_list: Option<ReadStart>,
     /// The UID of the namespace `kube-system`.
     cluster: Option<NamespaceUid>,
     /// Counts the attempts that have ended as [`ObjectsState::Stale`]. Each ends the open watches.
@@ -65,6 +65,8 @@ pub(crate) struct ReadStart {
     pub(super) began_at: Instant,
     pub(super) revision: Revision,
     pub(super) epoch: Option<ClusterEpoch>,
+    /// Whether the API server answers with its latest state, and not from a cache that can be behind.
+    pub(crate) is_consistent: bool,
 }
 
 /// A namespace that the API server no longer has. Log shippers still need its labels for the last lines of
@@ -125,7 +127,7 @@ pub(crate) struct VersionExpired;
 impl ReadStart {
     /// `pods` must have been loaded before the request.
     pub(crate) fn after(pods: &Snapshot, now: Instant) -> Self {
-        Self { began_at: now, revision: pods.revision(), epoch: pods.origins.epoch() }
+        Self { began_at: now, revision: pods.revision(), epoch: pods.origins.epoch(), is_consistent: true }
     }
 }
 
@@ -187,6 +189,11 @@ impl CachedObjects {
         matches!(&self.state, ObjectsState::Stale(problem) if problem.is_forbidden)
     }
 
+    /// When the last list began, if it was consistent.
+    pub(super) fn consistent_list(&self) -> Option<ReadStart> {
+        self.last_list.filter(|list| list.is_consistent)
+    }
+
     /// The object that is least likely to be deleted.
     pub(super) fn lasting_object(&self) -> Option<&Arc<ClusterObject>> {
         self.objects.get(SYSTEM_NAMESPACE).or_else(|| self.objects.values().next())
@@ -221,7 +228,7 @@ impl CachedObjects {
         }
         self.version = version;
         self.lists += 1;
-        self.consistent_list = None;
+        self.last_list = None;
     }
 
     /// Applies a watch event, and appends it to the history, from which watches read. `after` is the new

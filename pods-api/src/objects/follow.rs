@@ -102,7 +102,8 @@ impl ObjectCache {
                         // The next failure needs a new health check.
                         was_ready = false;
                     }
-                    self.apply_after(reflector.is_list_consistent.then_some(start), event, &pods.load());
+                    let start = ReadStart { is_consistent: reflector.is_list_consistent, ..start };
+                    self.apply_after(Some(start), event, &pods.load());
                     continue;
                 }
                 Err(error) => error,
@@ -212,7 +213,7 @@ impl ObjectCache {
         self.apply_after(None, event, pods);
     }
 
-    /// Like [`ObjectCache::apply`]. If the event is a consistent list, `start` is when that began.
+    /// Like [`ObjectCache::apply`]. If the event is a list, `start` is when that began.
     pub(crate) fn apply_after(
         &self,
         start: Option<ReadStart>,
@@ -237,7 +238,7 @@ impl ObjectCache {
                     cached.forget_deleted();
                 }
                 cached.replace(objects, Revision(version.0));
-                cached.consistent_list = start;
+                cached.last_list = start;
                 // Stale objects stay so until the watch is open, because that can be what is refused.
                 if !matches!(cached.state, ObjectsState::Stale(_)) {
                     cached.state = ObjectsState::Current;

@@ -118,6 +118,11 @@ impl Decider {
             self.schedule.retry_now(now);
         }
 
+        // A list names the cluster of its epoch, too. A later change of the CA then holds up no read.
+        if cached.last_list.is_some_and(|list| list.epoch == snapshot.origins.epoch()) {
+            self.is_cluster_of_pods(cached.cluster_uid(), evidence);
+        }
+
         let version = mem::replace(&mut self.version, cached.version);
         match cached.changes_after(version) {
             Ok(changes) if !is_new_list && !has_other_epochs && !has_reconnected => {
@@ -267,7 +272,7 @@ impl Decider {
         // Each state of the cache after a consistent list is as good as a read that began with that list.
         let since = since.unwrap_or(pod.revision());
         let is_before_list = cached
-            .consistent_list
+            .consistent_list()
             .is_some_and(|list| since <= list.revision && list.epoch == pods.origins.epoch());
         if is_before_list && self.is_cluster_of_pods(cached.cluster_uid(), evidence) {
             let namespace = cached.objects.get(name.as_str()).map(|object| of_cache(object, cached));

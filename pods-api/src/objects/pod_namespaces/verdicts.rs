@@ -110,7 +110,7 @@ impl ProvenNamespace {
     /// Whether the cache has begun a consistent list after this state was known. The cache is then newer, even
     /// if its versions are lower, as after a restore of etcd.
     pub(super) fn is_before_list_of(&self, cached: &CachedObjects) -> bool {
-        cached.consistent_list.is_some_and(|list| self.read_at < Some(list.began_at))
+        cached.consistent_list().is_some_and(|list| self.read_at < Some(list.began_at))
     }
 }
 

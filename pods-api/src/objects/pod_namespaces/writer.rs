@@ -83,7 +83,8 @@ impl<'a> VerdictWriter<'a> {
 
     /// Drives the reads, and returns when there is something to decide. It is cancel safe.
     pub(crate) async fn until_due(&mut self) {
-        let due = self.decider.next_due();
+        let list_deadline = self.cached.borrow().start_deadline();
+        let due = self.decider.next_due().and_then(|due| Some(due).max(list_deadline));
         let is_loading = self.loading.is_some();
         tokio::select! {
             Some(finished) = self.reads.next() => self.finished = Some(finished),
@@ -123,7 +124,9 @@ impl<'a> VerdictWriter<'a> {
         });
         report(shared, problem, self.decider.has_waiting_pods());
 
-        while let Some(read) = self.decider.start_read(evidence) {
+        // The first list can make all reads needless. Clients wait for it anyway.
+        let awaits_list = cached.start_deadline().is_some();
+        while !awaits_list && let Some(read) = self.decider.start_read(evidence) {
             let request =
                 request(self.objects, self.sources.api_server.clone(), self.collection.clone(), read);
             self.reads.push(request.boxed());

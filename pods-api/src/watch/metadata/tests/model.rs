@@ -493,7 +493,9 @@ impl World {
     fn list_cached_namespaces(&mut self) {
         self.process.list = None;
         let place = self.earlier(self.process.namespace_watch);
-        self.apply_list(place, None);
+        let mut start = self.process.server.begin_list();
+        start.is_consistent = false;
+        self.apply_list(place, Some(start));
     }
 
     /// Starts a consistent list, answers it, or applies it.

@@ -307,6 +307,19 @@ fn pods_of_a_former_cluster_get_no_namespace_of_the_next_one() {
 }
 
 #[test]
+fn reads_count_after_a_change_of_the_ca_although_no_pod_has_needed_one_before() {
+    let mut server = Server::new();
+    server.list_pods(Vec::new());
+    let mut watch = server.watch_pods(&WatchOptions::default());
+    server.list_consistently(&[shop(1, "red")]);
+    server.decide();
+    server.watched = None;
+    server.add(pod("new", "shop", 10));
+    server.read(&shop(1, "red"));
+    assert_eq!(told(&mut watch), ["new in shop1"]);
+}
+
+#[test]
 fn watch_tells_only_of_selected_pods_and_only_while_the_server_may_read_namespaces() {
     let (mut server, _) = Server::with_shop();
     let selector = Some(Arc::new(Selector::parse("app=db").unwrap()));

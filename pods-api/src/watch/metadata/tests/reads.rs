@@ -60,6 +60,7 @@ impl Running {
     async fn synced(api: &FakeApiServer) -> Self {
         let mut running = Self::start(api, None);
         assert_eq!(running.told_after(SECOND).await, ["web in shop1"]);
+        assert_eq!(api.count(READ), 0, "the first list was the read");
         api.cluster().requests.clear();
         running
     }
@@ -105,6 +106,19 @@ async fn new_pod_causes_one_consistent_read_and_many_share_one() {
     sleep(SECOND).await;
     assert_eq!(messages(&mut running.watch).iter().map(|event| event.pod_uids.len()).sum::<usize>(), 200);
     assert_eq!(api.count(READ), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_follow_a_list_from_a_cache_and_do_not_depend_on_a_list_that_hangs() {
+    for (hanging, wait) in [(None, SECOND), (Some("resourceVersion=0"), 11 * SECOND)] {
+        let api = cluster();
+        api.change(|cluster| {
+            cluster.no_streaming_lists = true;
+            cluster.hanging = hanging;
+        });
+        assert_eq!(Running::start(&api, None).told_after(wait).await, ["web in shop1"]);
+        assert_eq!(api.count(READ), 1);
+    }
 }
 
 #[tokio::test(start_paused = true)]
