@@ -120,7 +120,7 @@ func (c *Client) lookupUntil(ctx context.Context, key Key, end time.Time) (m Mat
 // isServerAway reports whether the next server can answer a call that has failed with this error.
 func (c *Client) isServerAway(err error) bool {
 	// A client that has never reached pods-api calls the kubelet while the socket is missing.
-	hasFallenBack := errors.Is(err, ErrUnsupported) && c.sockets.preferred != c.sockets.fallback
+	hasFallenBack := errors.Is(err, ErrUnsupported) && c.sockets.mayGetServer()
 	// The code FailedPrecondition alone can also mean that several pods have the key.
 	isStarting := err != nil && strings.HasPrefix(status.Convert(err).Message(), "Kubelet is initializing")
 	return status.Code(err) == codes.Unavailable || isStarting || hasFallenBack

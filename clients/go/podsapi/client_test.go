@@ -144,3 +144,17 @@ func TestLookupThatBeginsWithoutAServerWaitsForIt(t *testing.T) {
 	client.connections[kubelet.socket] = sync.OnceValues(func() (*connection, error) { return newConnection(kubelet.socket) })
 	must(client.Lookup(t.Context(), UID("a"), time.Minute))
 }
+
+func TestLookupDoesNotWaitOnANodeThatHasOnlyTheKubelet(t *testing.T) {
+	calls := make(chan struct{}, 1000)
+	kubelet := serveCalls(t, func([]byte) ([]byte, error) {
+		calls <- struct{}{}
+		return nil, status.Error(codes.Unimplemented, "")
+	})
+	client := must(NewClient(Options{Socket: t.TempDir() + "/missing/pods-api.sock"}))
+	defer client.Close()
+	client.sockets.fallback = kubelet.socket
+	client.connections[kubelet.socket] = sync.OnceValues(func() (*connection, error) { return newConnection(kubelet.socket) })
+	_, err := client.Lookup(t.Context(), UID("a"), time.Minute)
+	equal(t, err != nil && len(calls) == 1, true)
+}

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net"
 	"os"
+	"path/filepath"
 	"sync/atomic"
 	"syscall"
 
@@ -57,6 +58,13 @@ func (s *sockets) choose() string {
 		s.settled.Store(true)
 	}
 	return s.preferred
+}
+
+// mayGetServer reports whether pods-api can still come and replace the kubelet. Without the directory of its socket,
+// it is not installed.
+func (s *sockets) mayGetServer() bool {
+	_, err := os.Stat(filepath.Dir(s.preferred))
+	return s.preferred != s.fallback && err == nil
 }
 
 // probe checks that a server listens. It does not wait for the server.

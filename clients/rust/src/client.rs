@@ -99,7 +99,7 @@ impl Client {
     fn is_server_away(&self, error: &Error) -> bool {
         let status = match error {
             Error::Call(status) => status,
-            Error::Unsupported => return self.connector.can_fall_back(),
+            Error::Unsupported => return self.connector.may_get_server(),
             _ => return !error.is_refusal(),
         };
         // A status with a source is not from the server, and its code depends on where the connection has

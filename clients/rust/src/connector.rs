@@ -62,9 +62,10 @@ impl Connector {
         if falls_back { &self.fallback } else { &self.preferred }
     }
 
-    /// Whether calls go to the kubelet while the socket of pods-api is missing.
-    pub(crate) fn can_fall_back(&self) -> bool {
-        !self.is_settled.load(Ordering::Relaxed)
+    /// Whether pods-api can still come and replace the kubelet. Without the directory of its socket, it is not
+    /// installed.
+    pub(crate) fn may_get_server(&self) -> bool {
+        !self.is_settled.load(Ordering::Relaxed) && self.preferred.parent().is_some_and(Path::exists)
     }
 
     pub(crate) async fn connect(

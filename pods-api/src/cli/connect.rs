@@ -58,16 +58,19 @@ pub(super) async fn wait_for_default_server(address: &ServerAddress) -> Result<(
 }
 
 /// Repeats `attempt` while the server is starting, restarting or being replaced, but at most for `limit`.
-/// Each attempt gets the time that is left.
+/// Each attempt gets the time that is left. Without the directory of the socket, no server is installed.
 pub(super) async fn across_restarts<T>(
+    address: &ServerAddress,
     limit: Duration,
     attempt: impl AsyncFn(Duration) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
+    let socket = address.socket.as_deref().unwrap_or(Path::new(DEFAULT_SOCKET));
+    let is_installed = socket.with_file_name(".").exists();
     let start = Instant::now();
     let mut has_told = false;
     loop {
         match attempt(limit.saturating_sub(start.elapsed())).await {
-            Err(error) if error.is_server_away() && start.elapsed() < limit => {}
+            Err(error) if is_installed && error.is_server_away() && start.elapsed() < limit => {}
             result => return result,
         }
         if !has_told {

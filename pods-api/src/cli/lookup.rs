@@ -86,7 +86,8 @@ pub struct Lookup {
 impl Lookup {
     pub(super) async fn run(self) -> Result<(), ClientError> {
         let wait = self.wait.unwrap_or_default();
-        let (found, channel) = across_restarts(wait, async |left| self.find(left).await).await?;
+        let (found, channel) =
+            across_restarts(&self.target, wait, async |left| self.find(left).await).await?;
         if found.is_deleted {
             print_note("the pod has left this node; this is its last known state")?;
         } else if found.is_address_released {
