@@ -76,10 +76,10 @@ impl ListOptions {
         };
         let options = Self::without_fields(&parameters, is_watch)?;
         let selector = options.selector.in_namespace(namespace.map(Namespace::from)).with_fields(fields);
-        Ok(Self { selector, ..options })
+        Ok(Self { selector, include_object: parameters.include_object()?, ..options })
     }
 
-    /// Reads the parameters that all resources have in common, which are all but the field selector.
+    /// Reads the parameters that all resources have in common, so not the field selector or those of tables.
     pub(super) fn without_fields(parameters: &Parameters, is_watch: bool) -> Result<Self, KubernetesStatus> {
         let selector = Selector::parse(parameters.text("labelSelector"))
             .map_err(|error| KubernetesStatus::bad_request(error.to_string()))?;
@@ -90,8 +90,7 @@ impl ListOptions {
         } else {
             (parameters.exact(version)?, None)
         };
-        let include_object = parameters.include_object()?;
-        Ok(Self { selector, exact, watch, include_object, ends_with: None })
+        Ok(Self { selector, exact, watch, ..Self::default() })
     }
 
     /// Marks the end of the initial events also without `sendInitialEvents`, as the API server does.

@@ -66,7 +66,9 @@ impl ObjectFields {
         };
         let terms =
             FieldTerm::parse_all(text).map_err(|error| KubernetesStatus::bad_request(error.to_string()))?;
-        terms.into_iter().map(requirement).collect::<Result<_, _>>().map(Self)
+        // The API server ignores the term `=`.
+        let terms = terms.into_iter().filter(|term| !term.path.is_empty() || !term.value.is_empty());
+        terms.map(requirement).collect::<Result<_, _>>().map(Self)
     }
 
     /// The name that every selected object has, if the selector requires one.

@@ -232,6 +232,7 @@ async fn field_selector_has_the_fields_of_its_kind() {
     for (selector, expected) in [
         ("status.phase=Active", &["a", "b"][..]),
         ("status.phase!=Active", &["c"]),
+        ("=", &["a", "b", "c"]),
         ("metadata.name!=a,status.phase==Active", &["b"]),
         ("metadata.name=a,metadata.name=b", &[]),
     ] {

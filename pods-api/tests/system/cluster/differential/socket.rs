@@ -33,7 +33,9 @@ impl Run {
     pub(super) fn query_at_socket(&mut self, verb: &'static str) -> Query {
         let mut query = loop {
             let query = self.socket_generator.query(verb, &self.world);
-            let has_form = query.accept != PROTOBUF && !query.accept.contains("Table");
+            // The API server's router rejects `application/*`, also before the errors that are compared.
+            let has_form =
+                ![PROTOBUF, "application/*"].contains(&&*query.accept) && !query.accept.contains("Table");
             if ["namespaces", "nodes"].contains(&query.key.resource) && !self.socket_generator.is_unusual {
                 break if has_form { query } else { Query { accept: JSON.to_owned(), ..query } };
             }

@@ -104,7 +104,8 @@ fn informers_of_all_resources_follow_changes_and_outlast_a_restart_in_an_outage(
     node.install(BINARY.as_ref()).unwrap();
     let rule = format!("--allow=uid=0;uid={USER},profile=no-env,resources=namespaces+nodes");
     // The kubelet's credentials cannot list namespaces.
-    for flag in [&rule, "--socket-mode=0666", "--kubeconfig=/etc/kubernetes/admin.conf"] {
+    for flag in [&rule, "--socket-mode=0666", "--kubeconfig=/etc/kubernetes/admin.conf", "--node-name=node-1"]
+    {
         node.add_flag(Component::PodsApi, flag);
     }
     node.start_component(Component::PodsApi).unwrap();
