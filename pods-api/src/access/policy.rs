@@ -164,15 +164,15 @@ impl Policy {
         let mut remarks = Vec::new();
         let mut binds_root = false;
         for rule in &self.rules {
-            let text = &rule.grant.rule;
+            let callers = &rule.subject;
             if is_plain_root(rule) {
                 binds_root = true;
             } else if includes(&rule.subject, &subject) {
                 let exception = if binds_root { ", except for root" } else { "" };
-                remarks.push(format!("the rule {text} applies instead{exception}"));
+                remarks.push(format!("the rule for {callers} applies instead{exception}"));
                 break;
             } else if let Subject::Uid(_) | Subject::Gid(_) = rule.subject {
-                remarks.push(format!("the rule {text} applies instead to processes with that ID"));
+                remarks.push(format!("the rule for {callers} applies instead to processes with that ID"));
             }
         }
         remarks
@@ -492,12 +492,12 @@ mod tests {
         let account = AccountName::of(pods().get("u-agent").unwrap());
         for (rules, expected) in [
             (["uid=0", "namespace=shop"], ""),
-            (["namespace=monitoring", "uid=0"], "the rule namespace=monitoring applies instead"),
+            (["namespace=monitoring", "uid=0"], "the rule for namespace=monitoring applies instead"),
             (
                 ["uid=0", "namespace=monitoring"],
-                "the rule namespace=monitoring applies instead, except for root",
+                "the rule for namespace=monitoring applies instead, except for root",
             ),
-            (["uid=7", "uid=0"], "the rule uid=7 applies instead to processes with that ID"),
+            (["uid=7", "uid=0"], "the rule for uid=7 applies instead to processes with that ID"),
         ] {
             assert_eq!(policy(&rules).rules_before(&account).concat(), expected, "{rules:?}");
         }

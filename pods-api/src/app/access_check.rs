@@ -1,15 +1,31 @@
 //! The check `access`: what each rule and entry does, and which pods were denied last.
+//!
+//! The admin listener needs no credentials, so there the check says no more about callers than the metrics do.
 
 use std::time::Instant;
 
 use super::status_view::{check, with_problems};
-use crate::access::{UsageSource, UsageTotals, lacks_peer_pidfd};
+use crate::access::{Entry, EntryEffect, UsageSource, UsageTotals, lacks_peer_pidfd};
 use crate::service::{CheckState, ReadinessCheck, Service};
 use crate::source::kernel::KernelView;
 use crate::util::durations::format_age;
 
+/// Who reads the check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    /// Everyone who reaches the admin listener.
+    Public,
+    /// A caller of the socket that may see all pods. It also gets options, faults and denied pods.
+    Unrestricted,
+}
+
 /// Returns the check. It is degraded if an entry is invalid, or if no entry can apply to a new caller.
-pub(super) fn access(service: &Service, kernel: &KernelView, now: Instant) -> ReadinessCheck {
+pub(super) fn access(
+    service: &Service,
+    kernel: &KernelView,
+    audience: Audience,
+    now: Instant,
+) -> ReadinessCheck {
     let policy = &service.policy;
     let entries = policy.entries().load();
     let mut lines = vec![match policy.entry_directory() {
@@ -24,12 +40,15 @@ pub(super) fn access(service: &Service, kernel: &KernelView, now: Instant) -> Re
         None => format!("rules: {}", policy.rules().len()),
     }];
 
+    let is_public = audience == Audience::Public;
+    let describe_entry = |entry: &Entry| if is_public { summarize(entry) } else { entry.to_string() };
     for report in policy.usage() {
         let counts = describe(report.totals);
         lines.push(match &report.source {
+            UsageSource::Rule(rule) if is_public => format!("the rule for {} ({counts})", rule.subject),
             UsageSource::Rule(rule) => format!("the rule {} ({counts})", rule.grant.rule),
             UsageSource::Entry(account, entry) => {
-                let mut parts = vec![format!("{entry} ({counts})")];
+                let mut parts = vec![format!("{} ({counts})", describe_entry(entry))];
                 parts.extend(policy.rules_before(account));
                 parts.join("; ")
             }
@@ -37,12 +56,18 @@ pub(super) fn access(service: &Service, kernel: &KernelView, now: Instant) -> Re
         });
     }
     for entry in entries.iter().filter(|entry| entry.account.is_none()) {
-        lines.push(entry.to_string());
+        lines.push(describe_entry(entry));
     }
-    for pod in service.refusals.denied_pods() {
-        let age = format_age(pod.denied_at, now);
-        lines
-            .push(format!("denied {age} ago: the pod {} with the service account {}", pod.name, pod.account));
+    if is_public {
+        lines.push("doctor in the server's pod also shows options, faults and denied pods".to_owned());
+    } else {
+        for pod in service.refusals.denied_pods() {
+            let age = format_age(pod.denied_at, now);
+            lines.push(format!(
+                "denied {age} ago: the pod {} with the service account {}",
+                pod.name, pod.account
+            ));
+        }
     }
     if let Some(failure) = &**policy.entries().read_failure.load() {
         lines.push(failure.clone());
@@ -56,6 +81,17 @@ pub(super) fn access(service: &Service, kernel: &KernelView, now: Instant) -> Re
     }
     let lacks_proof = kernel.processes.is_none() && lacks_peer_pidfd();
     with_problems(check, identification_problem(lacks_proof, kernel.report().lacks_processes))
+}
+
+/// Says what an entry does, without its options or its fault.
+fn summarize(entry: &Entry) -> String {
+    let account = entry.account.as_ref().map_or_else(|| "nobody".to_owned(), ToString::to_string);
+    let effect = match entry.effect {
+        EntryEffect::Admits(_) => "admits",
+        EntryEffect::Disabled => "has enabled: false, and denies",
+        EntryEffect::Invalid(_) => "is invalid, and denies",
+    };
+    format!("the entry {:?} {effect} {account}", entry.name)
 }
 
 fn describe(UsageTotals { calls, sent_bytes, connections, denials }: UsageTotals) -> String {

@@ -10,7 +10,6 @@ use crate::access::{Entries, lacks_peer_pidfd};
 use crate::app::privileges::may_set_group;
 use crate::config::{self, Config, ConfigError, EXIT_USAGE};
 use crate::source::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
-use crate::util::blocking::Blocking;
 
 /// Describes settings that do not work as they seem to, anywhere or with this kernel.
 pub(super) fn remarks(config: &Config) -> Vec<String> {
@@ -72,7 +71,7 @@ pub(super) fn report(config: &Config) -> ExitCode {
 }
 
 fn read_entries(config: &Config) -> Result<Entries, String> {
-    let reader = EntryReader::new(&config.policy, Blocking::Other);
+    let reader = EntryReader::new(&config.policy);
     let Some((mut reader, directory)) = reader.zip(config.policy.entry_directory()) else {
         return Ok(Entries::default());
     };

@@ -29,7 +29,6 @@ type ReadOutcome = io::Result<(Arc<DirectoryContent>, Option<Entries>)>;
 pub(super) struct EntryReader {
     directory: PathBuf,
     current: Arc<CurrentEntries>,
-    threads: Blocking,
     /// The files of the last entries that were returned.
     content: Option<Arc<DirectoryContent>>,
     /// There is one at a time, so a directory that hangs takes only one thread.
@@ -38,9 +37,9 @@ pub(super) struct EntryReader {
 
 impl EntryReader {
     /// Returns `None` without `--accounts-dir`.
-    pub(super) fn new(policy: &Policy, threads: Blocking) -> Option<Self> {
+    pub(super) fn new(policy: &Policy) -> Option<Self> {
         let directory = policy.entry_directory()?.to_owned();
-        Some(Self { directory, current: policy.entries().clone(), threads, content: None, read: None })
+        Some(Self { directory, current: policy.entries().clone(), content: None, read: None })
     }
 
     /// Reads the entries that follow `last`, and blocks meanwhile.
@@ -55,7 +54,7 @@ impl EntryReader {
         let read = self.read.get_or_insert_with(|| {
             let (directory, known) = (self.directory.clone(), self.content.clone());
             let last = Arc::clone(&self.current.load());
-            tokio::spawn(self.threads.run(move || read_next(&directory, known, &last)))
+            tokio::spawn(Blocking::Other.run(move || read_next(&directory, known, &last)))
         });
         let Ok(joined) = timeout(READ_TIMEOUT, read).await else {
             self.set_failure(Some(io::ErrorKind::TimedOut.into()));

@@ -38,7 +38,7 @@ impl<'a> ServerPolicy<'a> {
     /// Reads the entries, and blocks meanwhile. Fails if their directory cannot be read, because agents that
     /// run as root would be unrestricted. Writes nothing.
     pub(super) fn load(config: &'a Config) -> Result<Self, AppError> {
-        let mut reader = EntryReader::new(&config.policy, Blocking::Other);
+        let mut reader = EntryReader::new(&config.policy);
         let mut file_accounts = None;
         if let Some((reader, directory)) = reader.as_mut().zip(config.policy.entry_directory()) {
             file_accounts =

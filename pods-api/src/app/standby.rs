@@ -100,7 +100,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
     // Threads keep the capabilities with which they start, so no thread starts before this.
     privileges::drop_all_except(PrivilegedWork { socket_group: false, ebpf: false })?;
     log.start().map_err(AppError::start("the log thread"))?;
-    super::start_threads(&[Blocking::Disk, Blocking::Credentials, Blocking::Dns])?;
+    super::start_threads(&[Blocking::Disk, Blocking::Credentials, Blocking::Dns, Blocking::Other])?;
     if !unknown.is_empty() {
         tracing::warn!(arguments = ?unknown, "ignored unknown arguments; the server does not start with them");
     }
@@ -122,7 +122,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
         unknown,
         node,
         access,
-        entries: EntryReader::new(&config.policy, Blocking::Disk),
+        entries: EntryReader::new(&config.policy),
         takeover: None,
         ending: JoinSet::new(),
         failure: None,

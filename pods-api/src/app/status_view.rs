@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use prometheus_client::registry::Registry;
 
+use super::access_check::{self, Audience};
 use super::clients::ClientServer;
 use super::cpu_wait::CpuWait;
 use super::decoding;
@@ -123,7 +124,7 @@ impl StatusView {
         checks.push(self.kernel_check(now));
         checks.push(self.ebpf_check());
         checks.push(self.listener_check(reactor.accepting));
-        checks.push(super::access_check::access(&self.service, &self.kernel, now));
+        checks.push(access_check::access(&self.service, &self.kernel, Audience::Public, now));
         checks.push(transport_check(&reactor, self.reactor.copy_reason(), self.stage.get()));
         if let Some(kubernetes) = self.kubernetes() {
             checks.push(kubernetes.status());
@@ -292,6 +293,10 @@ impl StatusView {
 }
 
 impl ReportStatus for StatusView {
+    fn detailed_check(&self) -> Option<ReadinessCheck> {
+        Some(access_check::access(&self.service, &self.kernel, Audience::Unrestricted, Instant::now()))
+    }
+
     fn status(&self) -> ServerStatus {
         let kubernetes = self.kubernetes();
         let requests = kubernetes.as_ref().map(|kubernetes| kubernetes.server.requests());

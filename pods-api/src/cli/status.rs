@@ -4,7 +4,7 @@
 //! not. Only the socket can be reached from another network namespace, such as that of a pod.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::net::{TcpStream, ToSocketAddrs as _, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -60,16 +60,35 @@ impl StatusAddress {
         let default = (self.socket == Path::new(DEFAULT_SOCKET)).then_some(DEFAULT_ADMIN);
         match self.address.as_deref().or(default) {
             // Pods with their own network cannot reach this address.
-            Some(DEFAULT_ADMIN) => ask_listener(DEFAULT_ADMIN).or_else(|error| {
+            Some(DEFAULT_ADMIN) => self.ask_with_details(DEFAULT_ADMIN).or_else(|error| {
                 if error.kind() != io::ErrorKind::ConnectionRefused {
                     print_note(&format!("no status at {DEFAULT_ADMIN}: {error}; asking through the socket"))?;
                 }
                 self.ask_socket()
             }),
-            Some(address) if !NO_LISTENER.contains(&address) => ask_listener(address)
+            Some(address) if !NO_LISTENER.contains(&address) => self
+                .ask_with_details(address)
                 .map_err(|source| ClientError::Admin { address: address.to_owned(), source }),
             _ => self.ask_socket(),
         }
+    }
+
+    /// Asks the admin listener. That leaves out the details of the check `access`, so root takes this check from
+    /// the socket, if the same server answers there. For another user, that call could count as a denial.
+    fn ask_with_details(&self, address: &str) -> io::Result<ServerStatus> {
+        let mut status = ask_listener(address)?;
+        let is_local = address.to_socket_addrs()?.any(|address| UdpSocket::bind((address.ip(), 0)).is_ok());
+        let expected = format!("accepting connections at {}", self.socket.display());
+        let has_socket = status.check("listener").is_some_and(|check| check.detail.starts_with(&expected));
+        if is_local
+            && has_socket
+            && rustix::process::geteuid().is_root()
+            && let Ok(of_socket) = self.ask_socket()
+            && let Some(access) = of_socket.check("access").filter(|check| !check.detail.is_empty())
+        {
+            status.replace_check(access.clone());
+        }
+        Ok(status)
     }
 
     fn ask_socket(&self) -> Result<ServerStatus, ClientError> {

@@ -32,8 +32,8 @@ pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
 pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
     if text.trim().is_empty() {
         return Err(
-            "an empty rule; give one like uid=0, or leave out --allow and PODS_API_ALLOW to allow root and the server's \
-             own user".into()
+            "an empty rule; give one like gid=990,profile=redacted, or leave out --allow and PODS_API_ALLOW for the \
+             default rules".into()
         );
     }
     text.parse().map_err(|error: <Rule as std::str::FromStr>::Err| error.to_string())

@@ -69,7 +69,7 @@ fn invalid_flags_are_rejected_with_the_fix() {
         (&["--rate-limit-qps", "0"], "--rate-limit-qps"),
         (&["--caller-share", "0"], "0 is not in 1..=100"),
         (&["--allow", "uid=0,method=get"], "rule \"uid=0,method=get\", at \"method=get\": the options are"),
-        (&["--allow", ""], "an empty rule; give one like uid=0"),
+        (&["--allow", ""], "an empty rule; give one like gid=990,profile=redacted"),
         (&["--allow", "uid=0;"], "an empty rule"),
         (&["--cri-socket", "tcp://127.0.0.1:1"], "--cri-socket \"tcp://127.0.0.1:1\": not a UNIX socket"),
         (&["--cri-socket", "npipe:////./pipe/containerd"], "give one like /run/containerd/containerd.sock"),

@@ -13,6 +13,11 @@ use super::refusal::Refusal;
 pub trait ReportStatus: Send + Sync {
     /// Returns the current status.
     fn status(&self) -> ServerStatus;
+
+    /// Returns one check of the status again, with the details that only an unrestricted caller may see.
+    fn detailed_check(&self) -> Option<ReadinessCheck> {
+        None
+    }
 }
 
 /// The answer of `/status` and of the call `Status`. `pods-api doctor` shows it.
@@ -53,6 +58,20 @@ pub enum CheckState {
     Failed,
 }
 
+impl ServerStatus {
+    /// Returns the check with this name.
+    pub(crate) fn check(&self, name: &str) -> Option<&ReadinessCheck> {
+        self.checks.iter().find(|check| check.name == name)
+    }
+
+    /// Replaces the check that has the same name, if there is one.
+    pub(crate) fn replace_check(&mut self, new: ReadinessCheck) {
+        if let Some(old) = self.checks.iter_mut().find(|old| old.name == new.name) {
+            *old = new;
+        }
+    }
+}
+
 impl CheckState {
     /// The name of the state in all outputs.
     pub(crate) fn as_str(self) -> &'static str {
@@ -73,7 +92,11 @@ impl Service {
     pub fn status(&self, caller: &Caller) -> Result<ServerStatus, Refusal> {
         let grant = self.grant(caller)?;
         let reporter = self.reporter.get().ok_or_else(|| Refusal::NotReady(vec!["its workers"]))?;
-        let mut status = Weak::upgrade(reporter).ok_or(Refusal::ShuttingDown)?.status();
+        let reporter = Weak::upgrade(reporter).ok_or(Refusal::ShuttingDown)?;
+        let mut status = reporter.status();
+        if let Some(detailed) = reporter.detailed_check() {
+            status.replace_check(detailed);
+        }
         if !grant.is_unrestricted() {
             for check in &mut status.checks {
                 check.detail.clear();

@@ -117,6 +117,15 @@ fn has_cgroups() -> bool {
     can_run(&[Need::Cgroups, Need::OtherUsers])
 }
 
+/// Waits until `doctor` shows a text. It asks the admin listener, and the socket for the details.
+fn wait_for_doctor(server: &Server, text: &str) {
+    let admin = server.admin().unwrap().to_string();
+    eventually(&format!("doctor to show {text:?}"), TIMEOUT, || {
+        let output = server.client(&["doctor", "--admin", &admin]);
+        String::from_utf8_lossy(&output.stdout).contains(text).then_some(())
+    });
+}
+
 fn metric(server: &Server, name: &str, account: &str) -> f64 {
     let labels = format!(r#"rule="serviceaccount={account}/{account}",entry="{account}""#);
     server.metric(&format!("pods_api_access_{name}{{{labels}}}")).unwrap()
@@ -238,7 +247,7 @@ fn watch_cannot_resume_across_a_change_of_its_entry() {
 
     // No pod changes, and the agent has no connection.
     node.admit("first", "");
-    server.wait_for_report("metadata,profile=redacted");
+    wait_for_doctor(&server, "metadata,profile=redacted");
     assert_eq!(expired(FIRST, &before), [true; 2]);
     assert_eq!(expired(SECOND, &before), [false; 2]);
     let after = eventually("the next revision", TIMEOUT, || Some(revision()).filter(|it| *it != before));
@@ -259,9 +268,12 @@ fn invalid_entry_denies_only_its_account_and_is_named() {
     assert!(denial.contains(fault) && denial.contains("podIps"), "{denial}");
     assert!(node.list(&server, SECOND).is_ok());
     server.wait_for_log(fault);
-    for text in ["[+]access degraded", fault, "ago: the pod first/first with the service account first/first"]
-    {
-        server.wait_for_report(text);
+    server.wait_for_report("[+]access degraded");
+    for text in [fault, "ago: the pod first/first with the service account first/first", "profile=redacted"] {
+        wait_for_doctor(&server, text);
+        for path in ["/status", "/readyz?verbose"] {
+            assert!(!server.http(path).1.replace('\\', "").contains(text), "{path} has {text}");
+        }
     }
     assert_eq!(
         [metric(&server, "denials_total", "first"), metric(&server, "denials_total", "second")],
