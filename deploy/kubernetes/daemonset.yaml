@@ -54,7 +54,7 @@ spec:
       containers:
         - name: pods-api
           image: localhost/pods-api:0.13.0
-          args: [serve]
+          args: [serve, --accounts-dir=/etc/pods-api-accounts]
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: PODS_API_NODE_NAME
@@ -159,6 +159,9 @@ spec:
             # Other programs of the node find the map from cgroups to pods here (docs/bpf-map.md).
             - name: bpf
               mountPath: /sys/fs/bpf
+            - name: pods-api-accounts
+              mountPath: /etc/pods-api-accounts
+              readOnly: true
       # A missing directory is created, empty. So the same file works with each of these runtimes.
       volumes:
         - name: manifests
@@ -202,3 +205,7 @@ spec:
           hostPath:
             path: /sys/fs/bpf
             type: Directory
+        # The kubelet would empty an optional volume if the ConfigMap is deleted, as in a rollback. This one keeps its files.
+        - name: pods-api-accounts
+          configMap:
+            name: pods-api-accounts

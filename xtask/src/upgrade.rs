@@ -20,6 +20,7 @@ pub(crate) fn run(image: Option<&Path>) -> Result<()> {
     let image = image.map(|path| (IMAGE_VARIABLE, path));
     let mut tests = system_tests("cluster::upgrade::");
     tests.args(["--run-ignored", "only"]).env("PODS_API_TEST_RELEASE", release::last_files()?);
+    tests.env("PODS_API_TEST_RELEASE_AGENT", release::last_agent()?);
     if !status(tests.envs(image))?.success() {
         failed.push("the last release".to_owned());
     }

@@ -24,18 +24,21 @@ resources:
 
 # Which clients may call pods-api, and what they see (docs/access.md). Moved agents use RBAC, and need no rule.
 access:
-  # The agents to admit, each under a name of your choice. An entry leaves the others alone, and null removes it. For example:
+  # The agents to admit, each under a name of your choice. A change of an entry restarts no server, and takes about a
+  # minute. For example:
   #   shipper:
   #     serviceAccount: logging/shipper
-  #     # These are optional. By default, the agent gets all methods, namespaces and fields, but no environment variables.
+  #     # These are optional. By default, the agent gets all methods and all pods, with the profile redacted.
   #     methods: [watch, metadata]
   #     namespaces: [shop, web]
   #     fields: [metadata, status]
-  #     profile: ""  # Shows the environment variables, too.
-  # The entries come after `rules`, or after root if there are none. So they do not restrict an agent that runs as root.
+  #     resources: [namespaces, nodes]  # Also serves these at the Kubernetes API.
+  #     profile: no-env  # Also shows commands and their arguments. "" shows the environment variables, too.
+  #     enabled: false  # Denies the agent. If you remove the entry instead, an agent that runs as root gets everything.
+  # An entry applies if no rule matches the agent, or if the first one that does is `uid=0` without an option.
   accounts: {}
   # The rules of --allow, in order. Without rules, root may call. Your rules replace that default. For example:
-  #   - serviceaccount=monitoring/agent,profile=no-env
+  #   - gid=990,profile=redacted
   #   - uid=0
   rules: []
   # Which users can connect to the sockets. Use quotes: "0666" lets every user connect, and the rules decide. That is the

@@ -15,6 +15,7 @@ use crate::harness::{cannot_run, root, succeed};
 use crate::support::documents::{code_blocks, pages_in};
 
 const CONTAINER: &str = "/spec/template/spec/containers/0";
+const ACCOUNTS_FLAG: &str = "--accounts-dir=/etc/pods-api-accounts";
 /// The API by which the chart knows that a cluster can inject pods.
 const POLICY_API: &str = "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy";
 /// The labels that only objects of Helm have.
@@ -57,6 +58,13 @@ fn render(kubernetes: &str, values: &str) -> Result<Vec<Value>, String> {
 #[track_caller]
 fn object(kind: &str, values: &str) -> Value {
     render(VERSION, values).unwrap().into_iter().find(|object| object["kind"] == kind).unwrap()
+}
+
+/// Returns the notes that Helm prints after an installation with these values.
+fn notes(values: &str) -> String {
+    let mut helm = Command::new(programs::helm());
+    let output = succeed(helm.args(["install", "any-name", "--dry-run=client", "--set", values]).arg(path()));
+    output.split_once("\nNOTES:\n").unwrap().1.to_owned()
 }
 
 /// Returns the element of a list that has this name, or null.
@@ -142,7 +150,8 @@ fn seccomp_overlay_is_the_chart_with_io_uring() {
     let Some(overlay) = overlay("seccomp") else { return };
     let find =
         |objects: Vec<Value>, kind: &str| objects.into_iter().find(|object| object["kind"] == kind).unwrap();
-    let [mut overlay, map] = ["DaemonSet", "ConfigMap"].map(|kind| find(overlay.clone(), kind));
+    let map = overlay.iter().find(|object| object["data"]["pods-api.json"].is_string()).unwrap().clone();
+    let mut overlay = find(overlay, "DaemonSet");
     // The chart has the profile in the variable itself.
     overlay["spec"]["template"]["spec"]["initContainers"][0]["env"][1] =
         json!({"name": "SECCOMP_PROFILE", "value": map["data"]["pods-api.json"]});
@@ -196,7 +205,7 @@ fn values_reach_the_pod() {
     assert_eq!(container["image"], format!("registry.example/pods-api:7@{digest}"));
     assert_eq!(container["imagePullPolicy"], "Never");
     assert_eq!(container["resources"], json!({"limits": {"memory": "1Gi"}}));
-    assert_eq!(container["args"], json!(["serve", "--impersonate-node", "--log-format=json"]));
+    assert_eq!(container["args"], json!(["serve", ACCOUNTS_FLAG, "--impersonate-node", "--log-format=json"]));
     assert_eq!(container["ports"][0]["containerPort"], 9000);
     assert_eq!(container["securityContext"]["seLinuxOptions"], Value::Null);
     assert_eq!(container["securityContext"]["capabilities"]["add"][5], "SYS_RESOURCE");
@@ -322,7 +331,10 @@ fn standby_has_no_privileges_and_rolls_with_a_surge() {
     assert_eq!(container["securityContext"]["capabilities"], json!({"drop": ["ALL"]}));
     assert_eq!(
         container["volumeMounts"],
-        json!([{"name": "state", "mountPath": "/var/lib/pods-api", "readOnly": true}])
+        json!([
+            {"name": "state", "mountPath": "/var/lib/pods-api", "readOnly": true},
+            {"name": "pods-api-accounts", "mountPath": "/etc/pods-api-accounts", "readOnly": true},
+        ])
     );
     // After an upgrade with --reuse-values, these values can be missing.
     assert_eq!(standby("standby: null"), Some(daemonset));
@@ -335,10 +347,6 @@ fn notes_name_the_command_where_the_cluster_has_no_policies() {
     if !has_helm() {
         return;
     }
-    let notes = |values: &str| {
-        let mut helm = Command::new(programs::helm());
-        succeed(helm.args(["install", "any-name", "--dry-run=client", "--set", values]).arg(path()))
-    };
     assert!(notes("agents.enabled=true").contains("pods-api inject --view node agent.yaml"));
     assert!(notes("agents.enabled=true,kubernetesApi.port=443").contains("inject --view node --port 443 "));
     assert!(notes("agents.enabled=true").contains("set agents.surge=false."));

@@ -9,7 +9,7 @@ use pods_api_testnode::programs::cache_directory;
 
 use crate::cache;
 use crate::package::DIST;
-use crate::shell::{cargo, in_root, run, say, target};
+use crate::shell::{cargo, go, in_root, run, say, target};
 
 /// The commit of each release, the oldest first. `pods-api/tests/release` has what each has stored.
 const RELEASES: [&str; 12] = [
@@ -28,6 +28,19 @@ pub(crate) fn last_files() -> Result<PathBuf> {
 /// Returns the program of the last release, with optimisation.
 pub(crate) fn last_optimised() -> Result<PathBuf> {
     Ok(build(&cache_directory().join("releases/optimised"), DIST, DIST)?.join("pods-api"))
+}
+
+/// Returns the example agent of the last release, which has the Go library of that release.
+pub(crate) fn last_agent() -> Result<PathBuf> {
+    let kept = cache_directory().join("releases/agents").join(LAST);
+    if !kept.is_dir() {
+        cache::keep(&kept, |scratch, files| {
+            let mut build = go();
+            build.current_dir(unpack(scratch)?.join("examples/clients/go"));
+            run(build.args(["build", "-buildvcs=false", "-o"]).arg(files.join("agent")))
+        })?;
+    }
+    Ok(kept.join("agent"))
 }
 
 fn build(parent: &Path, profile: &str, output: &str) -> Result<PathBuf> {

@@ -15,7 +15,7 @@ use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use pods_api_testnode::architecture;
 
-pub(crate) use self::earlier::{last_files, last_optimised};
+pub(crate) use self::earlier::{last_agent, last_files, last_optimised};
 pub(crate) use self::interfaces::install_semver_checks;
 use crate::debian::Release;
 use crate::setup::{self, Purpose};

@@ -1,32 +1,47 @@
-{{- /* Which clients may call pods-api: access.rules, and after them one rule for each entry of access.accounts. */}}
+{{- /* Which clients may call pods-api: the rules in access.rules, and the entries in access.accounts. */}}
 
-{{- /* The rules of access.accounts, with `;` between them. Helm can leave a removed entry in the map as null. */}}
-{{- define "pods-api.accountRules" -}}
-{{- $rules := list }}
-{{- range $entry := .Values.access.accounts }}
-{{- if $entry }}
-{{- /* A rule with any option has the method metadata only if it names it. */}}
-{{- $methods := $entry.methods | default (list "list" "get" "watch" "lookup" "metadata") }}
-{{- $rule := printf "serviceaccount=%s,methods=%s" $entry.serviceAccount (join "+" $methods) }}
-{{- with $entry.namespaces }}{{ $rule = printf "%s,namespaces=%s" $rule (join "+" .) }}{{ end }}
-{{- with $entry.fields }}{{ $rule = printf "%s,fields=%s" $rule (join "+" .) }}{{ end }}
-{{- if ne (toString $entry.profile) "" }}{{ $rule = print $rule ",profile=no-env" }}{{ end }}
-{{- $rules = append $rules $rule }}
+{{- /*
+The entries as JSON, by name. Each has its `name`, too. Helm can leave a removed entry or option in the values as null, and
+those are left out.
+*/}}
+{{- define "pods-api.entries" -}}
+{{- $entries := dict }}
+{{- $names := dict }}
+{{- range $name, $given := .Values.access.accounts }}
+{{- if $given }}
+{{- if hasKey $names $given.serviceAccount }}
+{{- fail (printf "the entries %q and %q of %s both name the service account %s; keep one, and set the other to null with --reset-then-reuse-values" (get $names $given.serviceAccount) $name (include "pods-api.accountsValue" $) $given.serviceAccount) }}
+{{- end }}
+{{- $_ := set $names $given.serviceAccount $name }}
+{{- $entry := dict "name" $name }}
+{{- range $option, $value := $given }}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $entry $option $value }}{{ end }}
+{{- end }}
+{{- $_ := set $entries $name $entry }}
 {{- end }}
 {{- end }}
-{{- join ";" $rules }}
+{{- /* As with a rule, an entry for the account pods-api is repeated for the narrow one. */}}
+{{- $own := print .Release.Namespace "/pods-api" }}
+{{- if and (include "pods-api.hasNarrowAccounts" .) (hasKey $names $own) (not (hasKey $names (print $own "-narrow"))) }}
+{{- $name := print (get $names $own) " (narrow)" }}
+{{- $_ := set $entries $name (set (set (deepCopy (get $entries (get $names $own))) "name" $name) "serviceAccount" (print $own "-narrow")) }}
+{{- end }}
+{{- toJson $entries }}
 {{- end }}
 
-{{- /* All rules, with `;` between them. Empty for the server's default, which admits root. */}}
+{{- /* Takes the name of an entry, and returns its key in the ConfigMap. The server skips a file whose name begins with a dot. */}}
+{{- define "pods-api.entryFile" -}}
+{{- if regexMatch "^[A-Za-z0-9][-._A-Za-z0-9]{0,200}$" . }}{{ . }}{{ else }}_{{ sha256sum . | trunc 32 }}{{ end }}.json
+{{- end }}
+
+{{- /* Where the server and the standby have the files of the entries. */}}
+{{- define "pods-api.entriesDirectory" -}}
+/etc/pods-api-accounts
+{{- end }}
+
+{{- /* The rules, with `;` between them. Empty for the server's default, which admits root. */}}
 {{- define "pods-api.accessRules" -}}
-{{- $rules := .Values.access.rules | default list }}
-{{- with include "pods-api.accountRules" . }}
-{{- if include "pods-api.hasExtraSetting" (list $ "allow") }}
-{{- fail "access.accounts has no effect while extraArgs or extraEnv has access rules; move those to access.rules" }}
-{{- end }}
-{{- $rules = append ($rules | default (list "uid=0")) . }}
-{{- end }}
-{{- include "pods-api.withNarrowRules" (list . (join ";" $rules)) }}
+{{- include "pods-api.withNarrowRules" (list . (join ";" .Values.access.rules)) }}
 {{- end }}
 
 {{- /* The mode of the sockets. Empty for the server's default. */}}
@@ -34,10 +49,10 @@
 {{- $access := .Values.access }}
 {{- $hasMode := or $access.socketMode (include "pods-api.hasExtraSetting" (list . "socket-mode")) }}
 {{- $hasGroup := or (not (kindIs "invalid" $access.socketGroup)) (include "pods-api.hasExtraSetting" (list . "socket-group")) }}
-{{- if or $hasMode $hasGroup (not (include "pods-api.accountRules" .)) }}
+{{- if or $hasMode $hasGroup (not (include "pods-api.entries" . | fromJson)) }}
 {{- $access.socketMode | default "" }}
-{{- else if $access.rules }}
-{{- fail "the agents in access.accounts need permission to connect, and then access.rules could admit others, too; use --set-string access.socketMode=0666 to let every user connect, or 0600 for root alone, or set access.socketGroup" }}
+{{- else if or $access.rules (include "pods-api.hasExtraSetting" (list . "allow")) }}
+{{- fail "the agents in access.accounts need permission to connect, and then your access rules could admit others, too; use --set-string access.socketMode=0666 to let every user connect, or 0600 for root alone, or set access.socketGroup" }}
 {{- else -}}
 0666
 {{- end }}

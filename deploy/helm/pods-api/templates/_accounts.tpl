@@ -28,12 +28,12 @@ template names an account together with its flag, and the unused account stays.
 {{- end }}
 
 {{- /*
-Takes a list: the chart's context, and the command. The flag is an argument and no variable, so that an image without it fails
-to start, which stops the rollout.
+Takes a list: the chart's context, and the command. The flags are arguments and no variables, so that an image without them
+fails to start, which stops the rollout.
 */}}
 {{- define "pods-api.args" -}}
 {{- $context := first . }}
-{{- $args := list (last .) }}
+{{- $args := list (last .) (print "--accounts-dir=" (include "pods-api.entriesDirectory" $context)) }}
 {{- if include "pods-api.isNarrow" $context }}{{ $args = append $args "--impersonate-node" }}{{ end }}
 {{- range $context.Values.extraArgs }}
 {{- $args = append $args (include "pods-api.withNarrowRules" (list $context .)) }}

@@ -46,10 +46,8 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
-            {{- if not (include "pods-api.hasExtraSetting" (list . "allow")) }}
             - name: PODS_API_CHART_ACCOUNTS
               value: {{ include "pods-api.accountsValue" . | quote }}
-            {{- end }}
             {{- with include "pods-api.socketMode" . }}
             - name: PODS_API_SOCKET_MODE
               value: {{ quote . }}
@@ -155,6 +153,9 @@ spec:
               readOnly: true
               {{- end }}
             {{- end }}
+            - name: pods-api-accounts
+              mountPath: {{ include "pods-api.entriesDirectory" . }}
+              readOnly: true
             {{- if $api.caSecret }}
             - name: ca
               mountPath: /etc/pods-api/ca
@@ -170,6 +171,9 @@ spec:
             path: {{ quote .path }}
             type: {{ if .mustExist }}Directory{{ else }}DirectoryOrCreate{{ end }}
         {{- end }}
+        - name: pods-api-accounts
+          configMap:
+            name: pods-api-accounts
         {{- if $installsProfile }}
         {{- range list "seccomp" "pods" }}
         - name: kubelet-{{ . }}

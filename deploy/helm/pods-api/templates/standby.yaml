@@ -87,6 +87,7 @@ spec:
             {{- end }}
           volumeMounts:
             - {name: state, mountPath: /var/lib/pods-api, readOnly: true}
+            - {name: pods-api-accounts, mountPath: {{ include "pods-api.entriesDirectory" . }}, readOnly: true}
             {{- if .Values.kubernetesApi.caSecret }}
             - {name: ca, mountPath: /etc/pods-api/ca, readOnly: true}
             {{- end }}
@@ -98,6 +99,7 @@ spec:
           hostPath:
             path: "/var/lib/pods-api"
             type: DirectoryOrCreate
+        - {name: pods-api-accounts, configMap: {name: pods-api-accounts}}
         {{- with .Values.kubernetesApi.caSecret }}
         - {name: ca, secret: {secretName: {{ quote . }}}}
         {{- end }}

@@ -56,6 +56,15 @@ fn pods_are_narrow_from_1_36_on_unless_a_kubeconfig_or_the_value_says_otherwise(
 }
 
 #[test]
+fn notes_say_which_token_the_servers_have() {
+    if !has_helm() {
+        return;
+    }
+    assert!(notes("impersonateNode=true").contains("account pods-api-narrow, which reads no more pods"));
+    assert!(notes("impersonateNode=false").contains("account pods-api, which reads the pods of all nodes"));
+}
+
+#[test]
 fn choice_of_the_accounts_changes_no_role() {
     if !has_helm() {
         return;
@@ -104,7 +113,7 @@ fn rule_for_the_own_account_is_repeated_for_the_narrow_one() {
         let as_variable = container(json!({"extraEnv": [{"name": "PODS_API_ALLOW", "value": rules}]}));
         assert_eq!(named(&as_variable["env"], "PODS_API_ALLOW")["value"], expected);
         let as_flag = container(json!({"extraArgs": [format!("--allow={rules}")]}));
-        assert_eq!(as_flag["args"][2], format!("--allow={expected}"));
+        assert_eq!(as_flag["args"][3], format!("--allow={expected}"));
     }
 }
 
@@ -128,6 +137,6 @@ fn narrow_overlays_are_the_chart_on_a_current_cluster() {
     assert_eq!(used_accounts(&both), NARROW[..1]);
     let daemonset = expected.iter_mut().find(|object| object["kind"] == "DaemonSet").unwrap();
     daemonset["spec"]["template"]["spec"]["serviceAccountName"] = NARROW[0].into();
-    daemonset.pointer_mut(CONTAINER).unwrap()["args"] = json!(["serve", "--impersonate-node"]);
+    daemonset.pointer_mut(CONTAINER).unwrap()["args"] = json!(["serve", ACCOUNTS_FLAG, "--impersonate-node"]);
     assert!(expected.iter().all(|object| both.contains(object)));
 }

@@ -48,8 +48,8 @@ fn agents_are_admitted_and_removed_one_by_one() {
         );
     }
 
-    first.run_commands("### Remove an agent");
-    first.expect_denial("add the rule serviceaccount=monitoring/first to allow it");
+    first.run_commands("### Remove an entry");
+    first.expect_denial("--set access.accounts.monitoring_first.serviceAccount=monitoring/first");
     third.expect_denial("--set access.accounts.monitoring_third.serviceAccount=monitoring/third");
     node.kubectl(&["delete", "pod", "shop", "--grace-period=1"]).unwrap();
     node.kubectl(&["run", "later", "--image", TEST_IMAGE]).unwrap();
@@ -57,7 +57,7 @@ fn agents_are_admitted_and_removed_one_by_one() {
     assert_eq!(second.log().matches("initial pods:").count(), 1, "its handlers have begun again");
     expect_checks(&node, &["source/apiserver ok: ", "ebpf ok: "]);
 
-    second.run_commands("### Remove an agent");
+    second.run_commands("### Remove an entry");
     assert_eq!(node.path("/run/pods-api/pods-api.sock").metadata().unwrap().mode() & 0o777, 0o600);
 }
 
@@ -72,7 +72,7 @@ impl<'a> Agent<'a> {
         let spec = json!({"spec": {
             "serviceAccountName": name,
             "automountServiceAccountToken": false,
-            "securityContext": {"runAsUser": 1000},
+            "securityContext": {"runAsUser": 48213},
             "containers": [{
                 "name": name,
                 "image": IMAGE,

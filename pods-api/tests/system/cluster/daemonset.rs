@@ -65,7 +65,7 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
         node.kubectl(&["create", "namespace", namespace]).unwrap();
     }
     let refusal = agent("monitoring", "other").start_and_list().into_iter().collect::<String>();
-    assert!(refusal.contains("add the rule serviceaccount=monitoring/other to allow it"), "{refusal}");
+    assert!(refusal.contains("the service account monitoring/other has no entry"), "{refusal}");
     assert_eq!(agent("monitoring", "exporter").start_and_list(), pods(&node, "--namespace=monitoring"));
     let proxy = Agent { uid: 1000, host_network: true, ..agent("mesh", "proxy") };
     assert_eq!(proxy.start_and_list(), pods(&node, "--namespace=default"));

@@ -11,6 +11,7 @@ mod calls;
 mod daemonset;
 mod deployed;
 mod differential;
+mod entries;
 mod evented_pleg;
 mod events;
 mod failover;

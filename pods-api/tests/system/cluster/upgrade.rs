@@ -5,8 +5,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use pods_api_testnode::{Component, Options, TEST_IMAGE, TestNode};
-use serde_json::Value;
+use pods_api_testnode::{Component, Image, Options, TEST_IMAGE, TestNode};
+use serde_json::{Value, json};
 
 use super::agent::KUBECTL_TIMEOUT;
 use super::deployed::{self, wait_until_ready};
@@ -21,6 +21,9 @@ use crate::support::release::{agent, offered, recorded};
 
 const STATE: &str = "/var/lib/pods-api";
 const IMAGE: &str = concat!("localhost/pods-api:", env!("CARGO_PKG_VERSION"));
+
+/// Admits the agent that has the library of the release.
+const ENTRY: &str = "--set=access.accounts.admitted.serviceAccount=kube-system/admitted";
 
 /// A revision of the year 2100, with its checksum.
 const FAR_AHEAD: &str = "4102444800000000 ae7a03df\n";
@@ -319,10 +322,19 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     let released_chart = released("deploy/helm/pods-api");
     helm(
         &node,
-        &["install", "pods-api", released_chart.to_str().unwrap(), "--set=agents.enabled=true", "--wait"],
+        &[
+            "install",
+            "pods-api",
+            released_chart.to_str().unwrap(),
+            "--set=agents.enabled=true",
+            ENTRY,
+            "--wait",
+        ],
     );
     expect_server(release_image);
     start_agent(&node);
+    start_admitted_agent(&node);
+    expect_admitted_agent(&node, "before", "no-env");
 
     let chart = chart::path();
     let handover = "took over the sockets of the running server";
@@ -333,6 +345,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     expect_server(IMAGE);
     assert!(deployed::log(&node).contains(handover));
     expect_standby(&node, "ready to take over; reads as its node");
+    expect_admitted_agent(&node, "upgraded", "redacted");
 
     // `expect_server` has changed a field of Helm.
     run_as_printed(&node, &commands("docs/upgrade.md", "## Roll back"), "--force-conflicts").unwrap();
@@ -345,6 +358,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     expect_pods_of_chart(&node, release_image, narrow);
     expect_standby(&node, "ready to take over");
     assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
+    expect_admitted_agent(&node, "returned", "no-env");
 }
 
 #[test]
@@ -423,6 +437,68 @@ fn start_agent(node: &TestNode) {
         "echo started; while sleep 0.1; do nc $KUBERNETES_SERVICE_HOST 10270 -e true || echo refused; done";
     node.kubectl(&[&run[..], &["--", "sh", "-c", script]].concat()).unwrap();
     kubectl(node, &format!("wait --for=condition=Ready pod/agent -n kube-system {KUBECTL_TIMEOUT}"));
+}
+
+/// Starts a pod that has an entry. Its first container prints the changes of pods with the Go library of the
+/// release. The second opens a new connection again and again, and logs each failure.
+fn start_admitted_agent(node: &TestNode) {
+    let agent = std::env::var_os("PODS_API_TEST_RELEASE_AGENT").expect("run cargo xtask upgrade");
+    let name = "localhost/admitted:1";
+    let mut image = Image::new(name, &["/bin/agent"]);
+    for (path, program) in
+        [("agent", &*agent), ("curl", "/usr/bin/curl".as_ref()), ("busybox", "/bin/busybox".as_ref())]
+    {
+        image.program(&Path::new("/bin").join(path), program.as_ref()).unwrap();
+    }
+    node.load_image(image).unwrap();
+
+    let script = "echo started; while busybox sleep 0.2; do
+        answer=$(curl -sS --fail-with-body --unix-socket /run/pods-api/kubernetes.sock http://node/pods 2>&1) || echo $answer
+        done";
+    let mounts = json!([{"name": "sockets", "mountPath": "/run/pods-api", "readOnly": true}]);
+    let overrides = json!({"spec": {
+        "serviceAccountName": "admitted",
+        "securityContext": {"runAsUser": 48213},
+        "containers": [
+            {"name": "library", "image": name, "volumeMounts": mounts},
+            {"name": "calls", "image": name, "volumeMounts": mounts, "command": ["busybox", "sh", "-c", script]},
+        ],
+        "volumes": [{"name": "sockets", "hostPath": {"path": "/run/pods-api"}}],
+    }});
+    kubectl(node, "create serviceaccount admitted -n kube-system");
+    let overrides = format!("--overrides={overrides}");
+    node.kubectl(&[
+        "run",
+        "admitted",
+        "--namespace=kube-system",
+        "--image",
+        name,
+        "--restart=Never",
+        &overrides,
+    ])
+    .unwrap();
+    kubectl(node, &format!("wait --for=condition=Ready pod/admitted -n kube-system {KUBECTL_TIMEOUT}"));
+}
+
+/// Checks that the admitted agent sees a new pod, has this profile, and has never been denied.
+#[track_caller]
+fn expect_admitted_agent(node: &TestNode, pod: &str, profile: &str) {
+    kubectl(node, &format!("run {pod} -n kube-system --image={TEST_IMAGE}"));
+    let log = eventually("the library to report the new pod", TIMEOUT, || {
+        let log = kubectl(node, "logs admitted -n kube-system -c library");
+        log.contains(&format!("added kube-system/{pod}\n")).then_some(log)
+    });
+    assert_eq!(
+        log.matches("initial pods:").count(),
+        1,
+        "its handlers have begun again after a denial: {log}"
+    );
+    assert_eq!(kubectl(node, "logs admitted -n kube-system -c calls"), "started\n");
+
+    let curl = "curl -sS --unix-socket /run/pods-api/kubernetes.sock http://node/pods";
+    let pods = kubectl(node, &format!("exec admitted -n kube-system -c calls -- {curl}"));
+    assert!(!pods.contains("\"env\""), "{pods}");
+    assert_eq!(pods.contains("\"args\""), profile == "no-env", "{pods}");
 }
 
 #[track_caller]
