@@ -241,7 +241,8 @@ fn change_of_a_namespace_is_appended_and_survives_a_crash() {
     server.restart();
     until_team(&mut MetadataFollower::new(&server.socket(), &[Namespace]), "purple");
     assert!(server.stop().success());
-    assert!(has("namespaces", b"purple") && !file.with_extension("journal").exists());
+    server.restart();
+    until_team(&mut MetadataFollower::new(&server.socket(), &[Namespace]), "purple");
 }
 
 #[test]

@@ -137,7 +137,7 @@ impl KubernetesApi {
             Ok(object @ ObjectAnswer::Object(_)) => object.into_body(),
             Err(NotCached::Version) | Ok(_) => return Err(expired(not_older_than)),
         };
-        if !is_expired {
+        if !is_expired && query != ObjectQuery::Get {
             self.listed_rules.insert(&grant, kind);
         }
         Ok(json_response(body))

@@ -77,7 +77,8 @@ impl Server {
         while let Some(step) = steps.after(self.informer_revision).unwrap() {
             assert!(step.revision > self.informer_revision);
             self.informer_revision = step.revision;
-            let (kind, pod) = step.event(|_| true, &Mask::All).unwrap();
+            // A publication without changes can add a step that only advances the revision.
+            let Some((kind, pod)) = step.event(|_| true, &Mask::All) else { continue };
             let (name, uid) = (pod.record.name().to_string(), pod.record.uid().to_string());
             match kind {
                 ChangeKind::Added => assert_eq!(self.informer.insert(name, uid), None),
