@@ -114,19 +114,16 @@ fn journal_that_breaks_off_gives_the_state_of_an_earlier_save() {
 }
 
 #[test]
-fn file_that_ends_with_a_newline_is_read_with_its_journal() {
-    let mut fixture = Fixture::new(10);
-    let directory = fixture.directory.path().to_owned();
-    let text = [fs::read(directory.join(NAME)).unwrap(), b"\n".into()].concat();
-    fs::write(directory.join(NAME), &text).unwrap();
-    let mut id = SavedFileId::default();
-    id.add(&text);
-    fixture.writer.last = Some((fixture.current.clone(), JournalWriter::new(&directory, NAME, id).unwrap()));
-
-    fixture.label(1, "red");
-    fixture.save();
-    assert!(directory.join(JOURNAL).exists());
-    assert_eq!(fixture.load(), fixture.current);
+fn first_format_of_the_journal_is_read() {
+    // 0.12.0 has listed three namespaces, seen a new label of `shop` and the deletion of `other`, and crashed.
+    let directory = tempfile::tempdir().unwrap();
+    for name in [NAME, JOURNAL] {
+        let saved = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/saved/0.12.0").join(name);
+        fs::copy(saved, directory.path().join(name)).unwrap();
+    }
+    let saved = SavedObjects::load(directory.path(), NAME, ListLimit::default().budget()).unwrap();
+    assert!(saved.objects.keys().map(|name| &**name).eq(["kube-system", "shop"]));
+    assert_eq!(saved.objects["shop"].to_message().labels["tenant"], "blue");
 }
 
 #[test]
