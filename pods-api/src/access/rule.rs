@@ -141,7 +141,7 @@ fn restrict(grant: &mut Grant, name: &str, value: &str) -> Result<(), String> {
     match name {
         "methods" => grant.operations = operations(value)?,
         "fields" => {
-            grant.visible_fields = grant.visible_fields.intersection(&without_copies(&fields(value)?))
+            grant.visible_fields = grant.visible_fields.intersection(&without_copies(&fields(value)?));
         }
         "namespaces" => grant.namespaces = Some(namespaces(value)?),
         "resources" => grant.resources = resources(value)?,

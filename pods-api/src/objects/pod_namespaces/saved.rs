@@ -139,11 +139,11 @@ impl Changes {
     fn between(old: &Verdicts, new: &Verdicts) -> Self {
         let mut changes = Self { cluster: new.cluster.as_ref().map(ToString::to_string), ..Self::default() };
         for difference in old.namespaces.diff(&new.namespaces) {
-            let (uid, namespace) = new_value(difference);
+            let (uid, namespace) = new_value(&difference);
             changes.namespaces.insert(uid.to_string(), namespace.map(SavedNamespace::of));
         }
         for difference in old.pods.diff(&new.pods) {
-            match new_value(difference) {
+            match new_value(&difference) {
                 (pod, Some(Verdict::Namespace(uid))) => {
                     changes.pods.insert(pod.to_string(), Some(uid.to_string()))
                 }
@@ -199,8 +199,8 @@ impl SavedNamespace {
 }
 
 /// The value is `None` if the key was removed.
-fn new_value<'a, K, V>(difference: DiffItem<'a, 'a, K, V>) -> (&'a K, Option<&'a V>) {
-    match difference {
+fn new_value<'a, K, V>(difference: &DiffItem<'a, 'a, K, V>) -> (&'a K, Option<&'a V>) {
+    match *difference {
         DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => (key, Some(value)),
         DiffItem::Remove(key, _) => (key, None),
     }

@@ -125,6 +125,8 @@ fn rule_must_name_the_resource_and_the_method() {
         assert_status(&socket.get(target).json(), 403, "give it the option resources=namespaces+nodes");
     }
     assert_eq!(cluster.requests()[0], 0, "a refused request starts no watch");
+    let refusals = socket.server.metric("pods_api_requests_rejected_total{reason=\"policy\"}");
+    assert_eq!(refusals, Some(1.0), "only the watch raises an alert");
 }
 
 #[test]

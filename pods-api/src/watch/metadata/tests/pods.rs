@@ -117,14 +117,14 @@ impl Server {
 
 /// A pod of the API server that was created at this second.
 pub(super) fn pod(uid: &str, namespace: &str, created: i64) -> SourcePod {
-    pod_with(uid, namespace, "creationTimestamp", format_rfc3339(created).into())
+    pod_with(uid, namespace, "creationTimestamp", &format_rfc3339(created).into())
 }
 
 fn static_pod(uid: &str) -> SourcePod {
-    pod_with(uid, "shop", "annotations", json!({"kubernetes.io/config.source": "file"}))
+    pod_with(uid, "shop", "annotations", &json!({"kubernetes.io/config.source": "file"}))
 }
 
-fn pod_with(uid: &str, namespace: &str, field: &str, value: Value) -> SourcePod {
+fn pod_with(uid: &str, namespace: &str, field: &str, value: &Value) -> SourcePod {
     let pod = json!({"metadata": {"name": uid, "namespace": namespace, "uid": uid, "labels": {"app": uid}, field: value}});
     SourcePod::new(uid.into(), namespace.into(), uid.into(), &encoded(&pod))
 }
