@@ -18,9 +18,8 @@ import (
 )
 
 const (
-	// The pause after a pod has arrived, so that the next one finds both servers at rest. For a consistent read, the
-	// API server asks etcd for its progress, and does so at most every 100 ms.
-	podInterval    = 150 * time.Millisecond
+	// The pause after a pod has arrived, so that the next one finds the server at rest.
+	podInterval    = 20 * time.Millisecond
 	arrivalTimeout = time.Minute
 )
 
