@@ -56,7 +56,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 println!(
                     "cargo::warning=building without the eBPF programs, because {missing}. The server works, \
                      but learns of exits later, and lacks some features. To get them, run `cargo xtask setup \
-                     --for package` on Debian 12, or see \"From source\" in docs/install.md"
+                     --for package` on Debian 12, or see \"From source\" in docs/guides/install-options.md"
                 );
                 // Run again when a program is installed there: it can be bpf-linker. If the directory is
                 // missing, cargo would compile the server in every build.

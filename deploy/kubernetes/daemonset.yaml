@@ -2,7 +2,7 @@
 #
 #   kubectl apply -f deploy/kubernetes
 #
-# docs/install.md explains how to get the image onto the nodes. These manifests are the defaults of the chart in
+# docs/start/install.md explains how to get the image onto the nodes. These manifests are the defaults of the chart in
 # deploy/helm, and a test keeps them equal.
 apiVersion: apps/v1
 kind: DaemonSet
@@ -61,7 +61,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # For PODS_API_KUBERNETES_LISTEN (docs/kubernetes-api.md).
+            # For PODS_API_KUBERNETES_LISTEN (docs/proxy/tls.md).
             - name: HOST_IP
               valueFrom:
                 fieldRef:
@@ -139,7 +139,7 @@ spec:
             - name: kubelet-socket
               mountPath: /var/lib/kubelet/pods-api
             # The container runtime: containerd, CRI-O, or that of k3s, RKE2 or k0s. Docker and MicroK8s need another
-            # mount (docs/platforms.md).
+            # mount (docs/reference/platforms.md).
             - name: containerd
               mountPath: /run/containerd
               readOnly: true
@@ -156,7 +156,7 @@ spec:
             - name: cgroups
               mountPath: /host/sys/fs/cgroup
               readOnly: true
-            # Other programs of the node find the map from cgroups to pods here (docs/bpf-map.md).
+            # Other programs of the node find the map from cgroups to pods here (docs/reference/bpf-map.md).
             - name: bpf
               mountPath: /sys/fs/bpf
             - name: pods-api-accounts

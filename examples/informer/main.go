@@ -1,5 +1,5 @@
 // Command agent prints the pods that come to its node and leave it, with the team of their namespace. It uses informers,
-// and docs/porting.md ports it.
+// and docs/guides/porting.md ports it.
 package main
 
 import (

@@ -1,8 +1,8 @@
 //! Types that the eBPF programs and the server share: events in the ring buffer and entries of the maps.
 //!
 //! Every type is `repr(C)` and has no padding, so that the kernel and the server agree on each byte.
-//! Assertions check this at compile time. Numbers are in the machine's byte order. `docs/bpf-map.md`
-//! documents the map that other programs can read.
+//! Assertions check this at compile time. Numbers are in the machine's byte order.
+//! `docs/reference/bpf-map.md` documents the map that other programs can read.
 
 #![no_std]
 #![deny(unsafe_code)]

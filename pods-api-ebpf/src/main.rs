@@ -1,10 +1,10 @@
 //! The eBPF programs of pods-api. They report changes of the cgroups and processes of pods to the server, and
 //! check its callers.
 //!
-//! The programs use raw tracepoints (see docs/design.md). The server reads the offsets of fields and the
-//! types of arguments from the running kernel's BTF, and stores them in read-only globals (`kernel`). So the
-//! programs do not depend on a kernel version. Events of other cgroups are filtered out before anything is
-//! sent. If an event cannot be sent, it is counted (`events`).
+//! The programs use raw tracepoints (see docs/contributing/design.md). The server reads the offsets of fields
+//! and the types of arguments from the running kernel's BTF, and stores them in read-only globals (`kernel`).
+//! So the programs do not depend on a kernel version. Events of other cgroups are filtered out before
+//! anything is sent. If an event cannot be sent, it is counted (`events`).
 //!
 //! From Linux 7.0 on, a task can be preempted in a program. Until it continues, the kernel skips that program
 //! for the other tasks of its CPU, but runs the other programs. The server reads how often that has happened,

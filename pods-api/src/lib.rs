@@ -1,5 +1,5 @@
-//! The program `pods-api`, which serves the pods of one Kubernetes node. `docs/architecture.md` shows how a
-//! change and a request go through it.
+//! The program `pods-api`, which serves the pods of one Kubernetes node. `docs/contributing/architecture.md`
+//! shows how a change and a request go through it.
 //!
 //! This crate has no stable interface. `main` calls only [`run`]. The hidden modules are `pub` for the
 //! benchmarks, fuzz targets and integration tests of this repository. To write an agent, use
@@ -10,7 +10,7 @@
 //! The number is the module's layer. A module imports only modules with a higher number. A test checks this.
 //!
 //! The core serves the pods over gRPC, and works without the parts that are marked as optional. To read it,
-//! follow the order in `docs/architecture.md`.
+//! follow the order in `docs/contributing/architecture.md`.
 //!
 //! | | Module | |
 //! |---|---|---|

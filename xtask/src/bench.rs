@@ -15,7 +15,7 @@ use crate::release;
 use crate::setup::{self, Purpose};
 use crate::shell::{exit_code, in_root, read_output, say, status, target};
 
-const DOCUMENT: &str = "docs/performance.md";
+const DOCUMENT: &str = "docs/concepts/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
 /// needs several callers that the server can distinguish.
@@ -50,8 +50,8 @@ pub(crate) struct Arguments {
     /// out the last release.
     #[arg(long)]
     quick: bool,
-    /// Write the results into docs/performance.md and its plot. All results of the day must be of one build.
-    /// The tables of other experiments stay.
+    /// Write the results into docs/concepts/performance.md and its plot. All results of the day must be of
+    /// one build. The tables of other experiments stay.
     #[arg(long)]
     publish: bool,
     /// Compare with the older results in this directory.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use pods_api_testnode::{Need, NodeLock, can_run, cannot_run, programs};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-const PAGE: &str = include_str!("../../docs/tutorial.md");
+const PAGE: &str = include_str!("../../docs/start/tutorial.md");
 const AGENT: &str = include_str!("../../examples/clients/go/exits/main.go");
 
 /// The time for one command. It is enough to compile the agent on a busy machine.

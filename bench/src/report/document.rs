@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn page_of_the_project_has_each_block_once() {
-        let page = include_str!("../../../docs/performance.md");
+        let page = include_str!("../../../docs/concepts/performance.md");
         let published: Published = toml::from_str(include_str!("../../published.toml")).unwrap();
         let markers = page.lines().filter_map(|line| line.strip_prefix(BEGIN)?.strip_suffix(" -->"));
         let mut names: Vec<_> = markers.filter(|marker| !marker.contains(": ")).collect();

@@ -12,7 +12,7 @@ use crate::report::Unit;
 
 const ADMIN: &str = "127.0.0.1:9477";
 const PINNED_MAP: &str = "sys/fs/bpf/pods-api/pods_cgroups";
-/// The size of an entry, as `docs/bpf-map.md` specifies it.
+/// The size of an entry, as `docs/reference/bpf-map.md` specifies it.
 const ENTRY_BYTES: usize = 464;
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -1,4 +1,4 @@
-# docs/platforms.md has the values that each kind of node needs.
+# docs/reference/platforms.md has the values that each kind of node needs.
 
 image:
   # In a checkout, the name that `cargo xtask image` uses. A published chart names the published image.
@@ -13,8 +13,8 @@ image:
 imagePullSecrets: []
 
 # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 500 running pods of
-# 30 kB, or 1,000 of 10 kB (docs/production.md). Slow clients can hold twice --max-pinned-bytes, which is 2 x 256 MiB by
-# default, so lower that flag before you lower the limit. Caches use up to a quarter of the limit while it is free.
+# 30 kB, or 1,000 of 10 kB (docs/concepts/sizing.md). Slow clients can hold twice --max-pinned-bytes, which is 2 x 256 MiB
+# by default, so lower that flag before you lower the limit. Caches use up to a quarter of the limit while it is free.
 resources:
   requests:
     cpu: 50m
@@ -22,7 +22,7 @@ resources:
   limits:
     memory: 768Mi
 
-# Which clients may call pods-api, and what they see (docs/access.md). Moved agents use RBAC, and need no rule.
+# Which clients may call pods-api, and what they see (docs/start/admit.md, docs/reference/access.md).
 access:
   # The agents to admit, each under a name of your choice. A change of an entry restarts no server, and takes about a
   # minute. For example:
@@ -48,20 +48,20 @@ access:
   socketGroup: null
 
 # With true, the DaemonSets use the narrow service accounts, whose tokens read no more pods than the node's kubelet. With
-# false, they use the wide ones, whose tokens read all pods (docs/security.md). The default is true on Kubernetes 1.36 and
-# later, unless extraArgs or extraEnv names a kubeconfig. `helm template` takes the version from --kube-version.
+# false, they use the wide ones, whose tokens read all pods (docs/concepts/security.md). The default is true on Kubernetes
+# 1.36 and later, unless extraArgs or extraEnv names a kubeconfig. `helm template` takes the version from --kube-version.
 impersonateNode: null
 
 # Moves agents: each pod with the label pods-api/view sends its Kubernetes API requests to the pods-api of its node
-# (docs/agents.md). This also turns on kubernetesApi and the standby.
+# (docs/proxy/overview.md). This also turns on kubernetesApi and the standby.
 # Before Kubernetes 1.36, pods need `pods-api inject` as well.
 agents:
   enabled: false
   # Upgrades pods-api without downtime, as surge.enabled does. On a full node, the second pod can preempt
   # another pod. With false, agents use the standby for some seconds instead.
   surge: true
-  # Gives moved pods a host alias from kubernetes.default.svc to pods-api (docs/injection.md). This needs kube-proxy, or
-  # a replacement that implements internalTrafficPolicy.
+  # Gives moved pods a host alias from kubernetes.default.svc to pods-api (docs/proxy/injection.md). This needs kube-proxy,
+  # or a replacement that implements internalTrafficPolicy.
   hostAlias: true
   # The cluster IP of the Service local-pods-api, if your manifests must know it in advance. It cannot change later.
   serviceIP: ""
@@ -72,7 +72,7 @@ agents:
 standby:
   enabled: true
   # RollingUpdate starts each new standby beside the old one. With OnDelete, a standby changes only when you delete its
-  # pod, and tools that wait for an upgrade time out (docs/upgrade.md). The default is RollingUpdate if the server
+  # pod, and tools that wait for an upgrade time out (docs/proxy/operation.md). The default is RollingUpdate if the server
   # has a surge, too, and otherwise OnDelete.
   updateStrategy: ""
   # The port of its metrics and probes, at metrics.address.
@@ -87,7 +87,7 @@ standby:
       memory: 512Mi
 
 # Serves the Kubernetes API over TLS at each node IP, for agents with service account tokens
-# (docs/kubernetes-api.md).
+# (docs/proxy/tls.md).
 kubernetesApi:
   enabled: false
   port: 10270
@@ -112,7 +112,7 @@ terminationMessages:
   enabled: false
 
 # Runs a pod's readiness and startup probes while the kubelet's reports of it cannot arrive, as in an outage of the API
-# server (docs/pod-status.md). With false, pods-api never connects to a pod, and readiness is then frozen.
+# server (docs/concepts/pod-status.md). With false, pods-api never connects to a pod, and readiness is then frozen.
 outageProbes:
   enabled: true
 
@@ -151,7 +151,8 @@ podMonitor:
   # The labels by which your Prometheus selects its PodMonitors.
   labels: {}
 
-# More flags and variables of `pods-api serve` (docs/operation.md), such as [--log-format=json]. The standby gets them, too.
+# More flags and variables of `pods-api serve` (docs/reference/server.md), such as [--log-format=json]. The standby gets
+# them, too.
 extraArgs: []
 extraEnv: []
 extraVolumes: []
@@ -186,7 +187,7 @@ updateStrategy:
   rollingUpdate:
     maxUnavailable: 10%
 # Upgrades without downtime: the new server starts beside the old one, and takes over its sockets
-# (docs/upgrade.md). maxUnavailable above then is the number of nodes with two servers. The pod declares no port.
+# (docs/guides/upgrade.md). maxUnavailable above then is the number of nodes with two servers. The pod declares no port.
 # agents.enabled turns this on, too, unless agents.surge is false.
 surge:
   enabled: false

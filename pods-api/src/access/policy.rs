@@ -567,7 +567,7 @@ mod tests {
 
     #[test]
     fn documented_example_matches_each_caller() {
-        let page = include_str!("../../../docs/access.md");
+        let page = include_str!("../../../docs/reference/access.md");
         let (_, after) = page.split_once("pods-api serve").unwrap();
         let (example, _) = after.split_once("```").unwrap();
         let rules: Vec<_> = example

@@ -1,7 +1,7 @@
 //! Profiles: named sets of fields that a rule hides, because pods often have secrets there.
 //!
-//! `docs/access.md` has the table for operators. The test `access::profiles` classifies each text field of a
-//! container and of the status, so a new field of Kubernetes cannot appear in a profile unnoticed.
+//! `docs/reference/access.md` has the table for operators. The test `access::profiles` classifies each text
+//! field of a container and of the status, so a new field of Kubernetes cannot appear in a profile unnoticed.
 
 use std::str::FromStr;
 use std::sync::LazyLock;

@@ -8,7 +8,7 @@ use super::id::{CgroupId, ContainerId, Pid, PodUid};
 use super::snapshot::Snapshot;
 
 /// The start of the reason if a cgroup may belong to a pod, but is not found. The libraries depend on it
-/// (docs/grpc.md).
+/// (docs/reference/grpc.md).
 pub(crate) const UNKNOWN_CGROUP: &str = "unknown cgroup";
 
 /// A pod, or one container of it.

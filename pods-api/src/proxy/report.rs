@@ -160,10 +160,10 @@ impl UnmovedPod {
             "set the label to node or cluster"
         } else if lacks_injection {
             "it was not injected, so it uses the API server without a view; recreate the pod, or see \
-             docs/injection.md"
+             docs/proxy/injection.md"
         } else if is_running {
             "a NetworkPolicy or a firewall may block the node IP and the port of pods-api, or it may still \
-             ask the API server; see docs/injection.md"
+             ask the API server; see docs/proxy/injection.md"
         } else {
             "it does not run yet"
         };

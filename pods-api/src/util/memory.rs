@@ -1,4 +1,5 @@
-//! How much memory the pods and the namespaces need (docs/production.md), and how much the server has. No I/O.
+//! How much memory the pods and the namespaces need (docs/concepts/sizing.md), and how much the server has.
+//! No I/O.
 
 use std::fmt;
 use std::sync::Arc;

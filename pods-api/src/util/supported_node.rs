@@ -1,5 +1,5 @@
-//! The largest node on which no fast path may turn off (docs/production.md). Fixed sizes are derived from
-//! these numbers.
+//! The largest node on which no fast path may turn off (docs/concepts/sizing.md). Fixed sizes are derived
+//! from these numbers.
 
 pub(crate) const PODS: usize = 1_000;
 /// Each pod has four containers and a sandbox.

@@ -2,7 +2,7 @@
 //!
 //! A path consists of JSON field names joined by points. `*` selects every element of a list or every entry
 //! of a map, and can be omitted. A map key is in back quotes, because keys contain points and slashes.
-//! `docs/grpc.md` describes the syntax for clients.
+//! `docs/reference/grpc.md` describes the syntax for clients.
 
 use prost::Message as _;
 use prost_types::FieldMask;

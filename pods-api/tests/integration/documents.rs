@@ -15,7 +15,7 @@ fn page_of_flags_is_the_help_of_the_server() {
     let page = format!("# Flags\n\nThis is the output of `pods-api serve --help`.\n\n```text\n{help}```\n");
     let generated = Path::new(env!("CARGO_TARGET_TMPDIR")).join("flags.md");
     std::fs::write(&generated, &page).unwrap();
-    assert!(read("docs/flags.md") == page, "copy {} to docs", generated.display());
+    assert!(read("docs/reference/flags.md") == page, "copy {} to docs/reference", generated.display());
 }
 
 /// Returns the source files below a directory, without files that contain only tests and their helpers.

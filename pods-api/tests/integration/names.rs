@@ -9,13 +9,13 @@ use std::process::Command;
 use pulldown_cmark::{Event, Options, Parser, Tag};
 
 use crate::harness::{BINARY, Setup, root};
-use crate::support::documents::pages_in;
+use crate::support::documents::{manual_pages, pages_in};
 
 /// Flags of other programs that the documentation names without their commands.
 const FOREIGN_FLAGS: [&str; 2] = ["--pod-manifest-path", "--symbols"];
 /// The alerts for Prometheus.
 const ALERTS: &str = "deploy/prometheus/alerts.yaml";
-/// The start of the table in `docs/metrics.md`.
+/// The start of the table in `docs/reference/metrics.md`.
 const TABLE_HEAD: &str = "| Metric | Type | Meaning |\n|---|---|---|\n";
 /// A crate whose name begins like that of a metric.
 const CRATE: &str = "pods_api_common";
@@ -33,7 +33,7 @@ struct Page {
 impl Page {
     /// Returns the pages at the top level, in `docs/`, and beside the example clients.
     fn all() -> Vec<Self> {
-        let pages = ["", "docs", "examples/clients"].into_iter().flat_map(pages_in);
+        let pages = ["", "examples/clients"].into_iter().flat_map(pages_in).chain(manual_pages());
         pages.map(|path| Self { text: fs::read_to_string(&path).unwrap(), path }).collect()
     }
 
@@ -286,7 +286,7 @@ fn metrics_page(old_page: &str) -> String {
 
 #[test]
 fn metrics_page_is_current_and_documented_metrics_exist() {
-    let committed = root().join("docs/metrics.md");
+    let committed = root().join("docs/reference/metrics.md");
     let old_page = fs::read_to_string(&committed).unwrap();
     let page = metrics_page(&old_page);
     if old_page != page {

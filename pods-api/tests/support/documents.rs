@@ -1,6 +1,6 @@
 //! Reads the pages of the manual.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::harness::root;
 
@@ -9,9 +9,16 @@ pub(crate) fn read(path: &str) -> String {
 }
 
 /// Returns the Markdown files in a directory of the repository.
-pub(crate) fn pages_in(directory: &str) -> Vec<PathBuf> {
+pub(crate) fn pages_in(directory: impl AsRef<Path>) -> Vec<PathBuf> {
     let files = std::fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+/// Returns the pages in `docs/` and in its directories.
+pub(crate) fn manual_pages() -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let directories = entries.filter(|path| path.is_dir());
+    directories.flat_map(pages_in).chain(pages_in("docs")).collect()
 }
 
 /// Returns the code blocks of a language below a heading.

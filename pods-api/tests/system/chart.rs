@@ -12,7 +12,7 @@ use pods_api_testnode::programs::{self, OLDEST_VERSION, VERSION};
 use serde_json::{Value, json};
 
 use crate::harness::{cannot_run, root, succeed};
-use crate::support::documents::{code_blocks, pages_in};
+use crate::support::documents::{code_blocks, manual_pages};
 
 const CONTAINER: &str = "/spec/template/spec/containers/0";
 const ACCOUNTS_FLAG: &str = "--accounts-dir=/etc/pods-api-accounts";
@@ -264,7 +264,7 @@ fn extra_variables_reach_each_pod_unchanged() {
 
 #[test]
 fn each_command_of_the_manual_that_renders_the_chart_names_a_version() {
-    for page in pages_in("docs").into_iter().chain([root().join("README.md")]) {
+    for page in manual_pages().into_iter().chain([root().join("README.md")]) {
         let text = fs::read_to_string(&page).unwrap();
         for line in text.lines().filter(|line| line.contains("helm template ")) {
             assert!(line.contains("--kube-version"), "{}: {line}", page.display());
@@ -479,7 +479,7 @@ fn documented_values_are_valid() {
     }
     let defaults: Value =
         serde_saphyr::from_str(&fs::read_to_string(path().join("values.yaml")).unwrap()).unwrap();
-    let page = fs::read_to_string(root().join("docs/platforms.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/platforms.md")).unwrap();
     let settings = page.split('`').skip(1).step_by(2).filter_map(|code| code.split_once('='));
     let settings = settings.filter(|(name, _)| name.starts_with(char::is_lowercase) && !name.contains(' '));
     let mut count = 0;
@@ -490,7 +490,7 @@ fn documented_values_are_valid() {
         count += 1;
     }
     assert!(count >= 8, "{count} values");
-    render(VERSION, &code_blocks("docs/install.md", "### With Helm", "yaml")[0]).unwrap();
+    render(VERSION, &code_blocks("docs/start/install.md", "## Install the chart", "yaml")[0]).unwrap();
 }
 
 #[test]
@@ -498,7 +498,9 @@ fn pod_monitors_keep_one_container_with_the_values_of_the_manual() {
     if !has_helm() {
         return;
     }
-    let objects = render(VERSION, &code_blocks("docs/install.md", "### With Helm", "yaml")[0]).unwrap();
+    let values = code_blocks("docs/guides/monitor.md", "## Scrape the metrics", "yaml").remove(0);
+    // These values add an init container and the standby.
+    let objects = render(VERSION, &(values + "ioUring: {enabled: true}\nagents: {enabled: true}\n")).unwrap();
     for name in ["pods-api", "pods-api-standby"] {
         let find = |kind: &str| {
             objects.iter().find(|it| it["kind"] == kind && it["metadata"]["name"] == name).unwrap()

@@ -1,5 +1,5 @@
-//! Runs the commands of the README and `docs/install.md` that compile the program with the release profile,
-//! as printed. They compile all dependencies again, so only `cargo xtask release` runs them.
+//! Runs the commands of the pages on installation that compile the program with the release profile, as
+//! printed. They compile all dependencies again, so only `cargo xtask release` runs them.
 //!
 //! They write their results to `target/readme`, so that they do not replace programs that other tests run.
 
@@ -16,13 +16,14 @@ fn in_target(path: &str) -> PathBuf {
     target().join("readme").join(path)
 }
 
-/// Checks that the README or `docs/install.md` has a command, after a prompt or as code in the text.
+/// Checks that a page on installation has a command, after a prompt or as code in the text.
 #[track_caller]
 fn assert_printed(command: &str) {
-    let pages =
-        ["README.md", "docs/install.md"].map(|page| fs::read_to_string(root().join(page)).unwrap()).concat();
+    let pages = ["README.md", "docs/start/install.md", "docs/guides/install-options.md"]
+        .map(|page| fs::read_to_string(root().join(page)).unwrap())
+        .concat();
     let forms = [format!("$ {command}\n"), format!("# {command}\n"), format!("`{command}`")];
-    assert!(forms.iter().any(|form| pages.contains(form)), "neither page has `{command}`");
+    assert!(forms.iter().any(|form| pages.contains(form)), "no page has `{command}`");
 }
 
 /// Returns a command that runs in the root of the repository.

@@ -231,7 +231,14 @@ fn has_lines(program: &str, quote: &str) -> bool {
 
 /// The pages that quote the programs and print commands.
 fn documentation() -> String {
-    let pages = ["docs/cli.md", "docs/grpc.md", "docs/libraries.md", "docs/shipper.md"];
+    let pages = [
+        "docs/reference/cli.md",
+        "docs/reference/grpc.md",
+        "docs/reference/libraries.md",
+        "docs/guides/go.md",
+        "docs/guides/rust.md",
+        "docs/guides/shipper.md",
+    ];
     pages.map(|page| fs::read_to_string(root().join(page)).unwrap()).concat()
 }
 

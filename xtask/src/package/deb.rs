@@ -92,9 +92,15 @@ Description: Kubelet Pods API for local programs
 /// Adds the README, the pages to which it links, and the licences.
 fn add_documentation(files: &FileTree) -> Result<()> {
     let mut pages = Vec::new();
-    for directory in ["", "docs"] {
-        for page in fs::read_dir(root().join(directory))? {
-            pages.push(Path::new(directory).join(page?.file_name()));
+    let mut directories = vec![PathBuf::new()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(root().join(&directory))? {
+            let path = directory.join(entry?.file_name());
+            if path.starts_with("docs") && root().join(&path).is_dir() {
+                directories.push(path);
+            } else {
+                pages.push(path);
+            }
         }
     }
     for page in pages

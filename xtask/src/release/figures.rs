@@ -1,7 +1,7 @@
 //! Checks that the figures of the README and of its plot were measured with this version.
 //!
-//! The README links the section of `docs/performance.md` from which it repeats a figure. The footnote of each
-//! table there names the version that was measured.
+//! The README links the section of `docs/concepts/performance.md` from which it repeats a figure. The
+//! footnote of each table there names the version that was measured.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::shell::root;
 
-const PAGE: &str = "docs/performance.md";
+const PAGE: &str = "docs/concepts/performance.md";
 /// The section whose figures the plot has.
 const PLOTTED: &str = "latency-beside-the-kubelet";
 /// What precedes the version in a footnote that `cargo xtask bench --publish` has written.
@@ -89,11 +89,20 @@ It varies.[^2]
 
     #[test]
     fn only_the_tables_of_the_plot_and_of_linked_sections_must_be_from_this_version() {
-        check("[all](docs/performance.md) [how](docs/performance.md#method)", EXAMPLE, "1.1.0").unwrap();
+        check(
+            "[all](docs/concepts/performance.md) [how](docs/concepts/performance.md#method)",
+            EXAMPLE,
+            "1.1.0",
+        )
+        .unwrap();
         for (readme, version, expected) in [
             ("", "1.2.0", ": #latency-beside-the-kubelet is from 1.1.0;"),
-            ("[1 MB](docs/performance.md#on-a-nodes-disk)", "1.1.0", ": #on-a-nodes-disk is from 1.0.0;"),
-            ("[1 MB](docs/performance.md#disk)", "1.1.0", "has no section #disk"),
+            (
+                "[1 MB](docs/concepts/performance.md#on-a-nodes-disk)",
+                "1.1.0",
+                ": #on-a-nodes-disk is from 1.0.0;",
+            ),
+            ("[1 MB](docs/concepts/performance.md#disk)", "1.1.0", "has no section #disk"),
         ] {
             let error = check(readme, EXAMPLE, version).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");

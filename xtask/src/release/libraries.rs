@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::shell::{self, in_root, read_output, root};
 
-const PAGE: &str = "docs/libraries.md";
+const PAGE: &str = "docs/guides/go.md";
 
 /// The versions of Go and client-go in the `go.mod` of each agent.
 const AGENTS: [(&str, &str); 2] = [("1.23", "v0.29.0"), ("1.26.0", "v0.37.2")];
@@ -75,7 +75,8 @@ fn build_agent(project: &Path, go_version: &str, client_go: &str) -> Result<()> 
 
 fn commands_of_the_manual() -> Result<String> {
     let page = fs::read_to_string(root().join(PAGE)).with_context(|| format!("reading {PAGE}"))?;
-    let section = page.lines().skip_while(|line| *line != "### Go").take_while(|line| *line != "### Rust");
+    let section = page.lines().skip_while(|line| *line != "## Add the library").skip(1);
+    let section = section.take_while(|line| !line.starts_with("## "));
     Ok(section.filter_map(|line| line.strip_prefix("$ ")).collect::<Vec<_>>().join("\n"))
 }
 

@@ -76,11 +76,11 @@ fn files(binaries: &Binaries, cluster: &TestNode, credentials: &Path) -> Result<
         files.copy(KERNEL.module(module)?, format!("/modules/{number:02}.ko.xz"), 0o644)?;
     }
     let agent = root().join("pods-api/tests/clients/agents/watcher.yaml");
-    shell::run(in_root("cp").args(["-r", "deploy", "README.md"]).args([
-        agent,
-        credentials.join("etc"),
-        files.path("/"),
-    ]))?;
+    shell::run(
+        in_root("cp")
+            .args(["-r", "deploy", "README.md", "docs/guides/inspect.md", "docs/proxy/overview.md"])
+            .args([agent, credentials.join("etc"), files.path("/")]),
+    )?;
     if let Some(release) = &binaries.release {
         files.copy(release.find(".tar")?, "/images/pods-api.tar", 0o644)?;
         fs::remove_dir_all(files.path("/deploy/helm/pods-api"))?;

@@ -15,7 +15,8 @@ pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
     // The path in a checkout, at which the command of the manual expects the package.
     let name = package.file_name().context("the package has no name")?;
     let package_path = format!("/target/packages/{}", name.display());
-    let page = fs::read(root().join("docs/install.md")).context("reading docs/install.md")?;
+    let page = fs::read(root().join("docs/guides/install-options.md"))
+        .context("reading docs/guides/install-options.md")?;
     let files = FileTree::new()?;
     files.add("/install.md", &page, 0o644)?;
     files.add(package_path, &fs::read(package).context("reading the package")?, 0o644)?;

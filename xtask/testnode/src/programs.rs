@@ -15,8 +15,8 @@ use crate::{NodeError, Options, Version};
 /// The version of Kubernetes in `kubernetes/go.mod`.
 pub const VERSION: &str = env!("KUBERNETES_VERSION");
 
-/// The oldest version of Kubernetes that pods-api supports. The README, docs/platforms.md and the chart name
-/// it, too.
+/// The oldest version of Kubernetes that pods-api supports. The README, docs/reference/platforms.md and the
+/// chart name it, too.
 pub const OLDEST_VERSION: &str = "1.29.4";
 /// The variable that names a version for [`Version::Oldest`] to stand for. That node then has containerd 2.x.
 pub const VERSION_VARIABLE: &str = "PODS_API_TEST_KUBERNETES";

@@ -30,7 +30,7 @@ const MAX_NAMED: usize = 20;
 /// What the check says if it runs with the token of a narrow service account.
 const WITHOUT_PERMISSION: &str = "not checked, because this token may not list the pods of other nodes: \
     whether each node with moved pods has a server, and whether the servers of other nodes start; \
-    docs/problems.md has the commands, under \"Check the whole cluster\"";
+    docs/proxy/troubleshooting.md has the commands, under \"Check the whole cluster\"";
 
 /// Why the pods of the cluster are not known.
 #[derive(Debug, thiserror::Error)]

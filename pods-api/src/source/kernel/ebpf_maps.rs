@@ -1,5 +1,5 @@
-//! Writes the map `pods_cgroups`, from which other programs read the pod of a cgroup (docs/bpf-map.md), and
-//! the maps that only the eBPF programs read. Used on the `kernel` thread.
+//! Writes the map `pods_cgroups`, from which other programs read the pod of a cgroup
+//! (docs/reference/bpf-map.md), and the maps that only the eBPF programs read. Used on the `kernel` thread.
 
 use std::sync::Arc;
 

@@ -218,7 +218,7 @@ fn keep_if_expected(path: &Path, sizes: &[u32]) -> io::Result<Option<u32>> {
     Ok(size)
 }
 
-/// The number of entries that a pinned map can hold, if it has the type in docs/bpf-map.md.
+/// The number of entries that a pinned map can hold, if it has the type in docs/reference/bpf-map.md.
 fn size_of_shared_map(path: &Path) -> Option<u32> {
     let info = MapData::from_pin(path).and_then(|map| map.info()).ok()?;
     let has_documented_type = info.map_type().ok()? == MapType::Hash

@@ -1,5 +1,5 @@
-//! The two maps from which other programs read the pod of a cgroup (docs/bpf-map.md). Used on the `kernel`
-//! thread.
+//! The two maps from which other programs read the pod of a cgroup (docs/reference/bpf-map.md). Used on the
+//! `kernel` thread.
 //!
 //! A map cannot grow, a loaded program keeps its map, and libbpf refuses a pinned map of another size than
 //! the program has declared. So the server writes the same entries to a small and a large map. The pin

@@ -150,7 +150,10 @@ fn marked_pod() -> (Value, BTreeMap<String, Class>) {
     let mut pod = pod_with_texts(&mut |path, field| {
         let class = class_of(field);
         if CLASSIFIED_PARTS.iter().any(|part| path.starts_with(part)) {
-            assert!(class.is_some(), "decide whether a profile hides {field}, here and in docs/access.md");
+            assert!(
+                class.is_some(),
+                "decide whether a profile hides {field}, here and in docs/reference/access.md"
+            );
         } else if !["CSIVolumeSource.", "FlexVolumeSource."].iter().any(|it| field.starts_with(it)) {
             return None;
         }
@@ -304,7 +307,7 @@ fn each_profile_hides_its_places_and_no_others_in_each_api() {
 
 #[test]
 fn table_of_the_manual_names_each_hidden_place() {
-    let page = read("docs/access.md");
+    let page = read("docs/reference/access.md");
     for (place, class) in marked_pod().1 {
         let ending = match class {
             Class::HiddenByBoth => "| Hidden | Hidden |",

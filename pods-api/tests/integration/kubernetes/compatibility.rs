@@ -51,7 +51,7 @@ fn agent_that_starts_can_read_every_pod_without_a_pause() {
 fn strict_clients_accept_the_own_and_the_documented_authority() {
     verify_strictly(&TlsServer::start(&[]), &["-verify_ip", "127.0.0.1"]);
     let directory = tempfile::tempdir().unwrap();
-    let commands = commands("docs/kubernetes-api.md", "## Agents without a setting for a kubeconfig");
+    let commands = commands("docs/proxy/tls.md", "## Agents without a setting for a kubeconfig");
     succeed(Command::new("sh").current_dir(&directory).args(["-c", commands.lines().next().unwrap()]));
     let tls = TlsServer::start(&[&format!("--tls-ca={}", directory.path().display())]);
     verify_strictly(&tls, &["-verify_ip", "127.0.0.1"]);

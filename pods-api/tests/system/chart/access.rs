@@ -165,7 +165,7 @@ fn entry_can_name_options() {
     if !has_helm() {
         return;
     }
-    let example = code_blocks("docs/access.md", "### The options of an entry", "yaml").remove(0);
+    let example = code_blocks("docs/reference/access.md", "## The options of an entry", "yaml").remove(0);
     let mut expected =
         serde_saphyr::from_str::<Value>(&example).unwrap()["access"]["accounts"]["agent"].take();
     expected["name"] = "agent".into();

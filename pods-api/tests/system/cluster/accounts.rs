@@ -244,7 +244,7 @@ fn tokens_read_only_their_node_and_agents_notice_no_change_of_the_accounts() {
     installation.expect_current("its node", "narrow");
 
     installation.expect_answers_of_standby("narrow");
-    let unserved = installation.run(&commands("docs/problems.md", "## Check the whole cluster"));
+    let unserved = installation.run(&commands("docs/proxy/troubleshooting.md", "## Check the whole cluster"));
     assert!(unserved.lines().any(|line| line == "node-2"), "{unserved}");
     assert!(!unserved.lines().any(|line| line == NODE_NAME), "{unserved}");
     installation.upgrade(&["--set=impersonateNode=false", "--force-conflicts"]);

@@ -17,7 +17,7 @@ use crate::harness::{BINARY, root, succeed};
 use crate::support::documents::commands;
 
 const IMAGE: &str = "localhost/handlers:1";
-const ADMIT: &str = "## Admit an agent";
+const ADMIT: &str = "## Add an entry";
 
 #[test]
 fn agents_are_admitted_and_removed_one_by_one() {
@@ -48,7 +48,7 @@ fn agents_are_admitted_and_removed_one_by_one() {
         );
     }
 
-    first.run_commands("### Remove an entry");
+    first.run_commands("## Remove an entry");
     first.expect_denial("--set access.accounts.monitoring_first.serviceAccount=monitoring/first");
     third.expect_denial("--set access.accounts.monitoring_third.serviceAccount=monitoring/third");
     node.kubectl(&["delete", "pod", "shop", "--grace-period=1"]).unwrap();
@@ -57,7 +57,7 @@ fn agents_are_admitted_and_removed_one_by_one() {
     assert_eq!(second.log().matches("initial pods:").count(), 1, "its handlers have begun again");
     expect_checks(&node, &["source/apiserver ok: ", "ebpf ok: "]);
 
-    second.run_commands("### Remove an entry");
+    second.run_commands("## Remove an entry");
     assert_eq!(node.path("/run/pods-api/pods-api.sock").metadata().unwrap().mode() & 0o777, 0o600);
 }
 
@@ -94,7 +94,7 @@ impl<'a> Agent<'a> {
 
     /// Runs the commands below a heading of the manual, for this agent.
     fn run_commands(&self, heading: &str) {
-        let script = commands("docs/access.md", heading)
+        let script = commands("docs/start/admit.md", heading)
             .replace("accounts.agent", &format!("accounts.{}", self.name))
             .replace("monitoring/agent", &format!("monitoring/{}", self.name));
         succeed(self.node.command("bash").unwrap().args(["-ec", &script]).current_dir(root()));

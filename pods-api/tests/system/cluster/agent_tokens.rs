@@ -111,7 +111,7 @@ fn wait_for_answer(kubectl: &mut Command, pods: &str, what: &str) {
 /// Follows the documentation for agents without a kubeconfig: creates a certificate authority in `directory`,
 /// and a pod that trusts it.
 fn create_documented_agent(node: &TestNode, directory: &Path) {
-    let (page, heading) = ("docs/kubernetes-api.md", "## Agents without a setting for a kubeconfig");
+    let (page, heading) = ("docs/proxy/tls.md", "## Agents without a setting for a kubeconfig");
     let mut shell = node.command("bash").unwrap();
     shell.current_dir(directory).env("KUBECONFIG", "/etc/kubernetes/admin.conf");
     succeed(shell.args(["-e", "-c", &commands(page, heading)]));

@@ -75,7 +75,7 @@ impl Installation {
     /// Runs the commands below a heading of the manual, for this agent.
     #[track_caller]
     fn follow_manual(&self, heading: &str, agent: &str) {
-        let script = commands("docs/access.md", heading)
+        let script = commands("docs/start/admit.md", heading)
             .replace("accounts.agent", &format!("accounts.{agent}"))
             .replace("monitoring/agent", &format!("monitoring/{agent}"));
         let mut shell = self.node.command("timeout").unwrap();
@@ -178,7 +178,7 @@ fn entries_change_without_a_restart_and_disturb_no_other_agent() {
     let [first, second] = ["first", "second"].map(|agent| installation.watch(agent));
 
     installation.set(&entry("third"));
-    installation.follow_manual("### Wait for a change", "third");
+    installation.follow_manual("## Wait for a change", "third");
     installation.list("third").unwrap();
     let steady = installation.watch("third");
 
@@ -203,7 +203,7 @@ fn entries_change_without_a_restart_and_disturb_no_other_agent() {
         installation.in_server("doctor").unwrap();
 
         let second = installation.watch("second");
-        installation.follow_manual("### Cut off an agent", "second");
+        installation.follow_manual("## Cut off an agent", "second");
         second.expect_end();
         installation.expect_denial("second", "has enabled: false");
     };
@@ -275,7 +275,7 @@ fn entry_without_helm_binds_its_agent_and_locks_no_other_root_out_in_an_outage()
     deployed::apply(&installation.node, "--filename", "kubernetes");
     installation.start_agent("agent", 0, "app=agent");
     assert!(retry("the list of root", || installation.list("agent")).contains(PASSWORD));
-    installation.follow_manual("### Without Helm", "agent");
+    installation.follow_manual("## Without Helm", "agent");
     deployed::apply(&installation.node, "--filename", "kubernetes");
     installation.expect_redacted_pods("agent");
 

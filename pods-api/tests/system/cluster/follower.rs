@@ -1,5 +1,5 @@
-//! A client that keeps a map of the node's pods, as `docs/grpc.md` describes, also during restarts of the
-//! server.
+//! A client that keeps a map of the node's pods, as `docs/reference/grpc.md` describes, also during restarts
+//! of the server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Runs the commands in the README, `docs/cli.md` and the help texts as printed, on a node without a running
+//! Runs the commands in the README, the manual and the help texts as printed, on a node without a running
 //! server. The node imitates one of kind, where most users try them first.
 
 use std::fs;
@@ -75,7 +75,8 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
         let terminal = Self { node, directory };
         let imitations = r#"kind() { echo node; }; docker() { [ "$1" != exec ] || "${@:3}"; }"#;
         succeed(
-            &mut terminal.shell(&format!("{imitations}\n{}", commands("docs/install.md", "### On kind"))),
+            &mut terminal
+                .shell(&format!("{imitations}\n{}", commands("docs/start/install.md", "## On kind"))),
         );
         Some(terminal)
     }
@@ -115,7 +116,7 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
         *server = Some(Background::start(self.shell(&format!("{command}\nwait")).stdout(Stdio::null())));
     }
 
-    /// Creates the DaemonSet that the README moves. Its pod watches pods, and logs the status of each
+    /// Creates the DaemonSet that the manual moves. Its pod watches pods, and logs the status of each
     /// response.
     fn create_agent(&self) {
         let watcher = fs::read_to_string(root().join("pods-api/tests/clients/agents/watcher.yaml")).unwrap();
@@ -142,9 +143,10 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
     }
 }
 
-/// Returns the commands of one program in `docs/cli.md`. They follow a prompt, or begin a row of a table.
+/// Returns the commands of one program in `docs/reference/cli.md`. They follow a prompt, or begin a row of a
+/// table.
 fn printed_commands(program: &str) -> Vec<String> {
-    let page = fs::read_to_string(root().join("docs/cli.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/cli.md")).unwrap();
     let commands = page.lines().filter_map(|line| match line.split_at_checked(2)? {
         ("# " | "$ ", command) => Some(command),
         ("| ", row) => row.split('`').nth(1),
@@ -214,7 +216,7 @@ fn release_image_is_installed_as_printed() {
 /// Runs the commands of the page about load tests, all at once. The server has its default rate limit.
 fn expect_load_tests(terminal: &Terminal) {
     terminal.node.link("pods-bench".as_ref(), &Path::new(BINARY).with_file_name("pods-bench")).unwrap();
-    let page = fs::read_to_string(root().join("docs/load-test.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/contributing/load-test.md")).unwrap();
     let commands: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("# pods-bench ")).collect();
     assert!(commands.len() >= 3 && commands.contains(&"node"), "{commands:?}");
     let run = |command: &str| succeed(&mut terminal.shell(&format!("pods-bench {command}")));
@@ -235,13 +237,13 @@ fn expect_load_tests(terminal: &Terminal) {
     });
 }
 
-/// Runs the commands of the README for a node, from the installation of the chart on.
+/// Runs the commands of the manual for a node, from the installation of the chart on.
 fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
     let Some(terminal) = chart::has_helm().then(Terminal::open).flatten() else { return };
     terminal.create_agent();
     let neighbour = terminal.node.start_worker().unwrap();
     [&terminal.node, &neighbour].into_iter().for_each(load_image);
-    let block = |heading: &str, index: usize| code_blocks("README.md", heading, "console").remove(index);
+    let block = |page: &str, heading: &str| code_blocks(page, heading, "console").remove(0);
 
     // As if pasted: no command is repeated, and none waits for the reader.
     let script = |block: String| {
@@ -249,7 +251,7 @@ fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
         // Other tests install the chart without io_uring.
         format!("helm() {{ command helm \"$@\" --set ioUring.enabled=true {helm_flags}; }}; {commands}")
     };
-    succeed(&mut terminal.shell(&script(block("## On a node", 0))));
+    succeed(&mut terminal.shell(&script(block("README.md", "## Install"))));
     expect_checks(
         &terminal.node,
         &["source/apiserver ok: ", "source/cri ok: ", "ebpf ok: ", "transport ok: io_uring;"],
@@ -260,7 +262,7 @@ fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
     );
 
     // Each command is followed by an example of its output.
-    for example in block("## On a node", 1).replace("\\\n", "").split("\n# ") {
+    for example in block("docs/guides/inspect.md", "## Use other tools").replace("\\\n", "").split("\n# ") {
         let (command, example) = example.trim_start_matches("# ").split_once('\n').unwrap();
         let output = eventually(&format!("`{command}` to print {POD}"), TIMEOUT, || {
             Some(terminal.run(command)).filter(|output| output.contains(POD))
@@ -277,7 +279,7 @@ fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
     super::seccomp::expect_no_more_than_the_default(&terminal.node);
     super::neighbours::expect_separate_kernel_events(&terminal.node, &neighbour);
 
-    succeed(&mut terminal.shell(&script(block("## Existing agents", 0))));
+    succeed(&mut terminal.shell(&script(block("docs/proxy/overview.md", "## Turn it on"))));
     terminal.run(
         "/bin/busybox wget -qO- http://127.0.0.1:9477/metrics \
          | grep '^pods_api_agent_requests_total.*default/fluentd.*here.* [1-9]'",

@@ -1,5 +1,5 @@
 //! The example shipper runs as a pod beside the chart. OpenTelemetry's k8sattributes processor is the oracle
-//! for its attributes. The functions here allow only the differences that `docs/shipper.md` lists.
+//! for its attributes. The functions here allow only the differences that `docs/guides/shipper.md` lists.
 
 mod churn;
 
@@ -47,7 +47,10 @@ fn shipper_has_the_attributes_of_the_processor_also_after_restarts_in_an_outage(
     image.program("/shipper".as_ref(), &programs.join("shipper")).unwrap();
     node.load_image(image).unwrap();
     // The node has the image already.
-    let printed = commands("docs/shipper.md", "## Run the example");
+    let admission = commands("docs/start/admit.md", "## Add an entry")
+        .replace("accounts.agent", "accounts.shipper")
+        .replace("monitoring/agent", "default/shipper");
+    let printed = admission + "\n" + &commands("docs/guides/shipper.md", "## Run the example");
     for command in printed.lines().filter(|line| line.starts_with("helm ") || line.starts_with("kubectl ")) {
         let timeout = if command.contains("rollout status") { KUBECTL_TIMEOUT } else { "" };
         shell(&node, &format!("cd '{}'; {command} {timeout}", root().display()));

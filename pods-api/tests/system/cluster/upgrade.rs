@@ -348,7 +348,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     expect_admitted_agent(&node, "upgraded", "redacted");
 
     // `expect_server` has changed a field of Helm.
-    run_as_printed(&node, &commands("docs/upgrade.md", "## Roll back"), "--force-conflicts").unwrap();
+    run_as_printed(&node, &commands("docs/guides/upgrade.md", "## Roll back"), "--force-conflicts").unwrap();
     expect_server(release_image);
     assert!(deployed::log(&node).contains(handover));
     kubectl(
@@ -376,7 +376,7 @@ fn upgrade_rolls_back_if_the_cluster_lacks_constrained_impersonation() {
         &node,
         &["install", "pods-api", released_chart.to_str().unwrap(), "--set=impersonateNode=false"],
     );
-    let upgrade = commands("docs/upgrade.md", "## Upgrade with Helm");
+    let upgrade = commands("docs/guides/upgrade.md", "## Upgrade with Helm");
     let expect_server = |version: &str| {
         wait_until_ready(&node);
         assert_eq!(

@@ -15,7 +15,7 @@ use tempfile::{NamedTempFile, TempDir};
 use crate::harness::{ChildGuard, Setup, eventually, root, succeed};
 use crate::support::documents::{code_blocks, commands};
 
-const PAGE: &str = "docs/porting.md";
+const PAGE: &str = "docs/guides/porting.md";
 /// After a denial, a cache waits up to 30 seconds, and an informer up to a minute.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -38,7 +38,7 @@ impl Project {
 
     #[track_caller]
     fn add_library(&self) {
-        self.run(&commands("docs/libraries.md", "### Go"));
+        self.run(&commands("docs/guides/go.md", "## Add the library"));
     }
 
     #[track_caller]

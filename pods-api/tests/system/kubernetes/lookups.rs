@@ -24,7 +24,7 @@ fn curl_and_python_label_processes_by_pod() {
     server.wait_for_report("cgroups of pods and containers below");
 
     let socket = server.kubernetes_socket();
-    let blocks = code_blocks("docs/kubernetes-api.md", "## Find the pod of a process", "console");
+    let blocks = code_blocks("docs/guides/lookup.md", "## Try it on a node", "console");
     let run = |block: &str| {
         // jq only shortens the output. The real `pgrep` would find the web servers of other tests.
         let line = block.lines().next().unwrap().strip_prefix("# ").unwrap();

@@ -1,10 +1,10 @@
 # shellcheck shell=sh
-# Joins a cluster, runs the README's commands, saturates the CPUs, upgrades the chart, and reboots. Follows system/start.sh.
+# Joins a cluster, runs the manual's commands, saturates the CPUs, upgrades the chart, and reboots. Follows system/start.sh.
 
 export DEADLINE=1300 KUBECONFIG=/etc/kubernetes/admin.conf HOME=/root
 
-# Runs the command of the README that starts with this text.
-as_printed() { sh -ec "$(sed -z 's/\\\n//g' README.md | sed -n "s/^[\$#] \($1\)/\1/p") ${2:-}"; }
+# Runs the command of these pages that starts with this text.
+as_printed() { sh -ec "$(sed -z 's/\\\n//g' README.md inspect.md overview.md | sed -n "s/^[\$#] \($1\)/\1/p") ${2:-}"; }
 cli() { crictl exec "$(crictl ps --quiet --latest --name pods-api)" pods-api "$@"; }
 # Prints the time, the node's iowait and its I/O pressure, in hundredths of a second.
 waits() { awk -F '[ =]+' 'NR == 1 {print int($1 * 100)} /^cpu / {print $6} /^some/ {print int($NF / 1e4)}' /proc/uptime /proc/stat /proc/pressure/io; }

@@ -18,7 +18,7 @@ process=$(busybox pidof tail)
 cgroup=$(cut -d: -f3 "/proc/$process/cgroup")
 shows '^/kubepods.slice/.*/cri-containerd-[0-9a-f]+.scope/container$' echo "$cgroup"
 shows web-vm pods-api lookup --pid "$process"
-# An eBPF program looks up this ID, as in docs/bpf-map.md.
+# An eBPF program looks up this ID, as in docs/reference/bpf-map.md.
 key="\"key\": $(stat -c %i "/sys/fs/cgroup$cgroup"),"
 shows "$key" bpftool map dump pinned /sys/fs/bpf/pods-api/pods_cgroups
 for name in pods_fork pods_peer; do shows "name $name " bpftool prog list; done

@@ -6,7 +6,7 @@ pid() { systemctl show --property=MainPID --value pods-api; }
 in_service() { nsenter --target "$(pid)" --mount -- "$@"; }
 fails() { if "$@"; then return 1; fi; }
 
-# The command of docs/install.md.
+# The command of docs/guides/install-options.md.
 cd /
 sh -c "$(grep '^# apt install ' install.md | cut -c3-)"
 systemctl is-enabled pods-api

@@ -150,7 +150,7 @@ impl CertificateAuthority {
         if let Some(flaw) = flaw(&certificate) {
             tracing::warn!(
                 file = %directory.join(CERTIFICATE).display(),
-                "{flaw}; create another one with the command in docs/kubernetes-api.md"
+                "{flaw}; create another one with the command in docs/proxy/tls.md"
             );
         }
         Ok(Self { pem, chain, issuer, node: None })

@@ -1,4 +1,5 @@
-//! A seeded model of one pod's life, which checks the guarantees of `docs/pod-status.md` for a single pod.
+//! A seeded model of one pod's life, which checks the guarantees of `docs/concepts/pod-status.md` for a
+//! single pod.
 //!
 //! Kernel, runtime, kubelet, API server and node controller are simulated. Their reports reach the real
 //! tracker and the real store late, in any order, or not at all. With an odd seed, the node also reboots.

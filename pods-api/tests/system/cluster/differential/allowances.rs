@@ -1,5 +1,5 @@
-//! The differences that `docs/agents.md` and `docs/kubernetes-api.md` list, and the comparison of objects and
-//! errors that allows them.
+//! The differences that `docs/proxy/requests.md` and `docs/reference/kubernetes-api.md` list, and the
+//! comparison of objects and errors that allows them.
 
 use serde_json::Value;
 
@@ -251,7 +251,9 @@ fn remove_age(row: &mut Value) {
 
 #[test]
 fn documented_differences_are_exactly_the_allowed_ones() {
-    for (page, allowed) in [("docs/agents.md", &ROWS[..]), ("docs/kubernetes-api.md", &SOCKET_ROWS)] {
+    for (page, allowed) in
+        [("docs/proxy/requests.md", &ROWS[..]), ("docs/reference/kubernetes-api.md", &SOCKET_ROWS)]
+    {
         let text = std::fs::read_to_string(root().join(page)).unwrap();
         let (_, rest) = text.split_once("## Differences from the API server\n").unwrap();
         let section = rest.split("\n## ").next().unwrap();

@@ -30,7 +30,7 @@ fn commands_and_libraries_cause_no_alert_under_the_rules_of_the_manual() {
     let Some(program) = go_agent() else { return };
     let runtime = Runtime::new().unwrap();
     let _context = runtime.enter();
-    let page = read("docs/access.md");
+    let page = read("docs/reference/access.md");
     let examples = page.lines().filter_map(|line| line.trim().strip_prefix("--allow ")?.split(' ').next());
     let options: Vec<_> = examples
         .map(|rule| rule.trim_matches('\''))

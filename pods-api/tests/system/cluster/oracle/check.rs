@@ -1,4 +1,4 @@
-//! Checks the guarantees of `docs/pod-status.md` against the kubelet's own reports. No I/O.
+//! Checks the guarantees of `docs/concepts/pod-status.md` against the kubelet's own reports. No I/O.
 //!
 //! Our watches may skip states, and be early. But they go back only as often as the kubelet does, have no
 //! UID, field, exit code or final phase that the kubelet does not report, and end with its pods and their
