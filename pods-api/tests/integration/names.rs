@@ -17,10 +17,10 @@ const FOREIGN_FLAGS: [&str; 2] = ["--pod-manifest-path", "--symbols"];
 const ALERTS: &str = "deploy/prometheus/alerts.yaml";
 /// The start of the table in `docs/reference/metrics.md`.
 const TABLE_HEAD: &str = "| Metric | Type | Meaning |\n|---|---|---|\n";
-/// A crate whose name begins like that of a metric.
-const CRATE: &str = "pods_api_common";
-/// A label and an annotation whose names look like paths.
-const KEYS: [&str; 2] = ["pods-api/view", "pods-api/host-alias"];
+/// Crates whose names begin like that of a metric.
+const CRATES: [&str; 2] = ["pods_api_client", "pods_api_common"];
+/// A label, an annotation and a check whose names look like paths.
+const KEYS: [&str; 3] = ["pods-api/view", "pods-api/host-alias", "source/upstream"];
 /// The variables of the build.
 const BUILD_VARIABLES: [&str; 2] = ["PODS_API_BUILD_EBPF", "PODS_API_BUILD_COMMIT"];
 
@@ -301,6 +301,6 @@ fn metrics_page_is_current_and_documented_metrics_exist() {
     let mut known = names(page.split_once(TABLE_HEAD).unwrap().1);
     let alerts = names(&fs::read_to_string(root().join(ALERTS)).unwrap());
     assert!(alerts.len() > 3 && alerts.is_subset(&known), "{ALERTS} has {alerts:?}");
-    known.insert(CRATE.to_owned());
+    known.extend(CRATES.map(str::to_owned));
     check_pages(|page| names(&page.text).difference(&known).cloned().collect());
 }

@@ -19,7 +19,7 @@ use crate::harness::{
     ChildGuard, Need, Server, Setup, TIMEOUT, can_run, cannot_run, eventually, pod_manifest, root, succeed,
     target,
 };
-use crate::support::documents::commands;
+use crate::support::documents::{commands, read};
 use crate::support::lookup::{C1, UID, pid, serve, start_process_in};
 
 /// The page with the commands.
@@ -244,8 +244,8 @@ fn documentation() -> String {
 
 #[test]
 fn quotes_in_the_documentation_are_lines_of_the_programs() {
-    let documentation = documentation() + &fs::read_to_string(root().join("README.md")).unwrap();
-    let programs: [(_, &[_]); 3] = [
+    let documentation = documentation() + &read("README.md") + &read("docs/guides/lookup.md");
+    let programs: [(_, &[_]); 4] = [
         (
             "go",
             &[
@@ -260,14 +260,15 @@ fn quotes_in_the_documentation_are_lines_of_the_programs() {
             ],
         ),
         ("js", &["node/watch.js"]),
+        ("python", &["python/label.py"]),
         (
             "rust",
             &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs", "rust/src/bin/log.rs"],
         ),
     ];
     for (language, files) in programs {
-        let read = |file| fs::read_to_string(root().join("examples/clients").join(file)).unwrap();
-        let program: String = files.iter().map(read).collect();
+        let source = |file| fs::read_to_string(root().join("examples/clients").join(file)).unwrap();
+        let program: String = files.iter().map(source).collect();
         let quotes: Vec<_> = documentation.split(&format!("```{language}\n")).skip(1).collect();
         assert!(!quotes.is_empty(), "the documentation quotes nothing of {files:?}");
         for quote in quotes {

@@ -54,7 +54,7 @@ pub(super) fn check_update_is_rejected(served: &ServedNode) {
     assert!(!output.status.success() && reason.contains("pods-api-"), "{reason}");
 }
 
-/// Removes the differences that docs/reference/libraries.md lists.
+/// Removes the differences that docs/concepts/pod-status.md lists.
 fn without_differences(mut pod: Pod) -> Pod {
     (pod.metadata.resource_version, pod.metadata.managed_fields) = (None, None);
     for key in ["kubernetes.io/config.seen", "kubernetes.io/config.source"] {

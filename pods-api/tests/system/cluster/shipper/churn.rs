@@ -3,7 +3,7 @@
 //! shows whether its attributes are right.
 //!
 //! The processor starts and ends with the shipper, and enriches each line as soon as the shipper has printed
-//! it. `docs/guides/shipper.md` has the counts of both, up to the last kill.
+//! it. The test prints the counts of both, up to the last kill.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
