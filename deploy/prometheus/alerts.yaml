@@ -2,6 +2,7 @@
 # the node as the instance. The series `kube_*` come from kube-state-metrics.
 #
 # `pods-api doctor` on the node, or `kubectl exec POD -- pods-api doctor` for the DaemonSet, shows the reason.
+# The annotation `runbook` names the section of the manual that says what to do.
 groups:
   - name: pods-api
     rules:
@@ -10,13 +11,15 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#podsapidown
           summary: pods-api on {{ $labels.instance }} does not run, or Prometheus cannot reach it
-          description: Moved agents use the standby. Other clients keep the pods that they know, but learn of no changes.
+          description: Its clients keep the pods that they know, but learn of no changes.
       - alert: PodsApiMissing
         expr: absent(up{job="pods-api"})
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#podsapimissing
           summary: Prometheus finds no pods-api
           description: The DaemonSet was removed, or the settings of the job pods-api are wrong.
       - alert: PodsApiNotReady
@@ -24,6 +27,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook: docs/troubleshooting.md#podsapinotready
           summary: pods-api on {{ $labels.instance }} does not answer calls
           description: It has not read all sources since its start.
       - alert: PodsApiDegraded
@@ -31,14 +35,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#podsapidegraded
           summary: pods-api on {{ $labels.instance }} has a problem with {{ $labels.check }}
-          description: It answers calls, but pods can be missing or stale, or a labelled pod does not reach it.
+          description: It answers calls, but clients get wrong, missing or late answers, or would after a restart.
       # A server in a crash loop listens now and then.
       - alert: PodsApiStandbyServes
         expr: min_over_time(pods_api_check_ok{job="pods-api-standby", check="server"}[2m]) == 0
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook: docs/proxy/troubleshooting.md#podsapistandbyserves
           summary: The standby of pods-api serves on {{ $labels.instance }}
           description: The server is down or missing. Moved agents work without the cache, and other clients do not work.
       - alert: PodsApiStandbyDown
@@ -49,6 +55,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
+          runbook: docs/proxy/troubleshooting.md#podsapistandbydown
           summary: pods-api has no working standby on {{ $labels.instance }}
           description: If the server fails, moved agents lose their Kubernetes API.
       # kube-state-metrics needs --metric-labels-allowlist=pods=[pods-api/view].
@@ -62,6 +69,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook: docs/proxy/troubleshooting.md#podsapiagentswithoutserver
           summary: The node {{ $labels.node }} has moved agents, but no pods-api
           description: Check the nodeSelector, the affinity and the tolerations of the DaemonSet pods-api.
       - alert: PodsApiRolloutStalled
@@ -73,14 +81,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#podsapirolloutstalled
           summary: A rollout of pods-api is stalled
           description: >-
-            The new servers do not become ready, or crash. kubectl get pods shows which. Roll back soon: a node that
-            reboots loses its old pods, and with a broken image its moved agents then have no Kubernetes API.
+            The new servers do not become ready, or crash. kubectl get pods shows which. Roll back soon: the first nodes
+            of the rollout have no server, or keep their old one only until they reboot.
       - alert: PodsApiClientRefused
         expr: increase(pods_api_requests_rejected_total{job="pods-api", reason!~"rate_limit|certificate|token"}[10m]) > 0
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#podsapiclientrefused
           summary: Calls of an agent to pods-api on {{ $labels.instance }} fail ({{ $labels.reason }})
           description: The log of pods-api names the agent and the cause.
       # A load test, a burst of lookups or a port scanner causes these for a moment. So they must recur for five minutes.
@@ -89,6 +99,7 @@ groups:
         for: 15m
         labels: {severity: warning, recurring: "true"}
         annotations:
+          runbook: docs/troubleshooting.md#podsapiclientrefused
           summary: Calls of an agent to pods-api on {{ $labels.instance }} keep failing ({{ $labels.reason }})
           description: The log of pods-api names the agent and the cause.
       # A client reads all pods again after one such error, so this must recur, too.
@@ -97,5 +108,6 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook: docs/troubleshooting.md#podsapiwatchtooslow
           summary: An agent on {{ $labels.instance }} reads its watch of pods-api too slowly
           description: Its watches keep ending with an error, and it has to read all pods each time. The log names the agent.

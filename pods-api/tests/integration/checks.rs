@@ -1,11 +1,13 @@
 //! Holds each check and each alert against one rule: it reports a problem only if clients get wrong, missing
 //! or much later answers, or lack a feature that was asked for. A fallback that works is `ok`.
 //!
-//! A new check or alert needs a row here. A fault that flags can cause runs here, and any other names the
-//! test that causes it.
+//! A new check or alert needs a row here, and its place in the manual. A fault that flags can cause runs
+//! here, and any other names the test that causes it.
 
 use std::collections::BTreeSet;
 use std::process::Command;
+
+use serde_json::Value;
 
 use self::Cause::{Flags, Limit, Test};
 use self::Effect::{Fallback, Harm};
@@ -117,6 +119,40 @@ fn check_is_ok_unless_clients_are_harmed() {
             Fallback(why) => (true, why),
         };
         assert_eq!(report.starts_with(&format!("{check} ok")), is_ok, "{why}: {report}");
+    }
+}
+
+#[test]
+fn manual_has_one_row_for_each_check() {
+    let page = read("docs/troubleshooting.md");
+    let (_, table) = page.split_once("\n| Check | ").expect("the page has the table of checks");
+    let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
+
+    let mut documented = Vec::new();
+    for row in rows {
+        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
+        let is_complete = cells.len() == 4 && !cells.contains(&"");
+        assert!(is_complete, "a check needs its meaning, its harm and its repair: {row}");
+        let name = cells[0].trim_matches('`');
+        let can_harm = CHECKS.iter().any(|(check, effect, _)| *check == name && matches!(effect, Harm(_)));
+        assert!(!can_harm || !cells[2].starts_with("None"), "{name} can harm clients: {row}");
+        documented.push(name);
+    }
+    documented.sort_unstable();
+
+    let names: BTreeSet<_> = CHECKS.iter().map(|(check, ..)| *check).collect();
+    assert_eq!(documented, Vec::from_iter(names));
+}
+
+#[test]
+fn each_alert_names_its_section_of_the_manual() {
+    let file: Value = serde_saphyr::from_str(&read("deploy/prometheus/alerts.yaml")).unwrap();
+    for rule in file["groups"][0]["rules"].as_array().unwrap() {
+        let alert = rule["alert"].as_str().unwrap();
+        let runbook = rule["annotations"]["runbook"].as_str().unwrap_or_default();
+        let (page, anchor) = runbook.split_once('#').unwrap_or_default();
+        assert_eq!(anchor, alert.to_lowercase(), "the annotation `runbook` of {alert}");
+        assert!(read(page).contains(&format!("## {alert}\n")), "{page} has no section {alert}");
     }
 }
 

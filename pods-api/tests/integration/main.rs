@@ -30,5 +30,6 @@ mod sockets;
 mod state;
 #[path = "../support/mod.rs"]
 mod support;
+mod values;
 
 use support::{cgroups, harness, leaderless, raw};
