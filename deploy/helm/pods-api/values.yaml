@@ -22,6 +22,11 @@ resources:
   limits:
     memory: 768Mi
 
+# Lets calls and exits run before other pods, for as long as the server uses less than its CPU request. They are then as
+# fast on a saturated node as on an idle one. This adds the capability SYS_NICE.
+cpuReservation:
+  enabled: false
+
 # Which clients may call pods-api, and what they see (docs/start/admit.md, docs/reference/access.md).
 access:
   # The agents to admit, each under a name of your choice. A change of an entry restarts no server, and takes about a

@@ -13,6 +13,7 @@ pub(crate) mod histogram;
 pub(crate) mod lifecycle;
 pub(crate) mod memory;
 pub(crate) mod probe;
+pub(crate) mod reservation;
 pub(crate) mod scheduling;
 pub(crate) mod small_file;
 pub(crate) mod supervisor;

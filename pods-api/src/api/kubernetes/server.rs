@@ -74,7 +74,10 @@ impl KubernetesServer {
     ) -> io::Result<Self> {
         let (socket, sockets) = watch::channel(Listening::default());
         let (guard, accepting) = crossbeam::channel::bounded(0);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .on_thread_park(crate::util::reservation::leave_if_used_up)
+            .build()?;
 
         let api = Arc::new(KubernetesApi::new(service, timeline));
         let requests = api.requests.clone();
@@ -83,6 +86,7 @@ impl KubernetesServer {
         let handle = runtime.handle().clone();
         let thread = spawn_thread("http", move || {
             crate::util::scheduling::ask_for_short_slice();
+            crate::util::reservation::join();
             runtime.block_on(run(&api, addresses, sockets, guard));
             // Outside a server, blocking calls run on threads of this runtime, and can hang.
             runtime.shutdown_background();
