@@ -32,6 +32,7 @@ mod namespaces;
 mod neighbour;
 mod peaks;
 mod report;
+mod reservation;
 mod servers;
 mod setup;
 mod soak;

@@ -1,6 +1,7 @@
 //! The [`Latencies`] of pods-api and of the kubelet, at rest and while other pods use all CPUs. pods-api runs
-//! in its pod, or beside the kubelet as a service does. The conditions take turns. At the end, the kubelet
-//! restarts with the feature gate `EventedPLEG`, and the exits are measured again.
+//! in its pod, or beside the kubelet as a service does. These conditions take turns. Then the chart gets the
+//! value `cpuReservation.enabled`, and loses it again. At the end, the kubelet restarts with the feature gate
+//! `EventedPLEG`, and the exits are measured again.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -18,10 +19,9 @@ use crate::report::Figures;
 use crate::setup::{ExperimentSetup, STEP};
 
 const SPIN: &str = "while :; do :; done";
-/// The name of each condition, what the spinning processes get, and the CPU request of pods-api.
-const CONDITIONS: [(&str, Signal, &str); 3] =
-    [(AT_REST, Signal::STOP, "50m"), ("with 250m", Signal::CONT, "250m"), ("saturated", Signal::CONT, "50m")];
-/// The same with the gate, and with the default request.
+/// The name of each condition, and what the spinning processes get.
+const CONDITIONS: [(&str, Signal); 2] = [(AT_REST, Signal::STOP), ("saturated", Signal::CONT)];
+/// The same with the gate.
 const EVENTED_CONDITIONS: [(&str, Signal); 2] =
     [("at rest with EventedPLEG", Signal::STOP), ("saturated with EventedPLEG", Signal::CONT)];
 /// The time in which a condition takes effect.
@@ -41,19 +41,19 @@ pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Resu
     Ok(())
 }
 
-/// `server` is the process of pods-api.
+/// `server` is the process of pods-api. `set_reservation` upgrades the chart, and waits for the new server.
 pub(crate) fn compare_latencies(
     node: &mut TestNode,
     server: u32,
+    set_reservation: impl Fn(&TestNode, bool) -> anyhow::Result<()>,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     let (rounds, calls) = if setup.is_quick { (1, 150) } else { (3, 300) };
     let samples = Samples::of_calls(calls);
     let mut latencies = Latencies::start(node, OUR_SOCKET, samples, setup)?;
     for round in 1..=rounds {
-        for (condition, signal, request) in CONDITIONS {
+        for (condition, signal) in CONDITIONS {
             setup.step(&format!("round {round} of {rounds}: {condition}"))?;
-            resize_server(node, request)?;
             signal_spinning(node, signal)?;
             setup.wait(SETTLE_TIME)?;
             latencies.measure(condition)?;
@@ -63,7 +63,24 @@ pub(crate) fn compare_latencies(
         as_service(node, server, || latencies.measure("as a service"))?;
     }
 
+    let exit_at_rest = latencies.exit_at_rest();
     let mut figures = latencies.finish();
+
+    setup.step("turning on the reservation")?;
+    signal_spinning(node, Signal::STOP)?;
+    set_reservation(node, true)?;
+    signal_spinning(node, Signal::CONT)?;
+    let mut latencies = Latencies::start(node, OUR_SOCKET, Samples { has_lookups: true, ..samples }, setup)?;
+    latencies.compare_exits_with(exit_at_rest);
+    setup.wait(SETTLE_TIME)?;
+    for round in 1..=rounds {
+        setup.step(&format!("round {round} of {rounds}: with the reservation"))?;
+        latencies.measure("with the reservation")?;
+    }
+    figures.cells.extend(latencies.finish().cells);
+    signal_spinning(node, Signal::STOP)?;
+    set_reservation(node, false)?;
+
     figures.cells.extend(compare_with_evented_pleg(node, rounds, samples.exits, setup)?.cells);
     Ok(figures)
 }
@@ -76,7 +93,6 @@ fn compare_with_evented_pleg(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     setup.step("restarting the kubelet with EventedPLEG")?;
-    signal_spinning(node, Signal::STOP)?;
     node.enable_evented_pleg()?;
     let deadline = Instant::now() + SYNC_TIMEOUT;
     while let Err(error) = target(node, KUBELET_SOCKET).and_then(|kubelet| list_pods(&kubelet)) {
@@ -86,7 +102,8 @@ fn compare_with_evented_pleg(
     // The kubelet first syncs each pod.
     setup.wait(2 * SETTLE_TIME)?;
 
-    let mut latencies = Latencies::start(node, OUR_SOCKET, Samples { calls: 0, exits }, setup)?;
+    let mut latencies =
+        Latencies::start(node, OUR_SOCKET, Samples { calls: 0, exits, has_lookups: false }, setup)?;
     for round in 1..=rounds {
         for (condition, signal) in EVENTED_CONDITIONS {
             setup.step(&format!("round {round} of {rounds}: {condition}"))?;
@@ -109,15 +126,5 @@ fn signal_spinning(node: &TestNode, signal: Signal) -> anyhow::Result<()> {
             kill_process(pid, signal)?;
         }
     }
-    Ok(())
-}
-
-fn resize_server(node: &TestNode, request: &str) -> anyhow::Result<()> {
-    let kubectl = |arguments: &[&str]| node.kubectl(&[arguments, &["--namespace=kube-system"]].concat());
-    let pod = kubectl(&["get", "pods", "--selector=app.kubernetes.io/name=pods-api", "--output=name"])?;
-    let spec = json!({"containers": [{"name": "pods-api", "resources": {"requests": {"cpu": request}}}]});
-    kubectl(&["patch", pod.trim(), "--subresource=resize", "--patch", &json!({"spec": spec}).to_string()])?;
-    let resized = format!("--for=jsonpath={{.status.containerStatuses[0].resources.requests.cpu}}={request}");
-    kubectl(&["wait", pod.trim(), &resized, "--timeout=120s"])?;
     Ok(())
 }
