@@ -109,12 +109,15 @@ impl<T: Object> Collection<T> {
             result => return result,
         }
 
-        // As in client-go. A smaller page of plain namespaces would be too short for compression.
+        // As in client-go.
         let limit = "limit=500";
         let version_query = freshness.to_query();
         let query = match freshness {
             // With a limit, the API server would read the list from etcd instead of its cache.
             Freshness::NotOlderThan(_) => format!("resourceVersionMatch=NotOlderThan{version_query}"),
+            // Each node asks for this list. From Kubernetes 1.31 on, the cache answers it, but before 1.34
+            // all pages after the first would come from etcd.
+            Freshness::Latest if self.resource == Resource::Namespaces => String::new(),
             Freshness::Cached | Freshness::Latest => format!("{limit}{version_query}"),
         };
         let mut objects = Vec::new();

@@ -44,10 +44,11 @@ impl ObjectCache {
         let collection = self.collection_once_used(api_server, limit.clone()).await;
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
 
-        // The watch cache of an API server can be older than the saved objects.
+        // The watch cache of an API server can be older than the saved objects. And only a consistent list
+        // gives the pods their namespaces in time for the first sync of a client.
         let mut restore = pin!(maybe_done(self.restore(limit.budget())));
         let is_restored = timeout(RESTORE_TIMEOUT, &mut restore).await.is_ok();
-        if !is_restored {
+        if !is_restored || self.kind == ObjectKind::Namespace {
             reflector.list_again();
         } else if self.borrow().exist() {
             reflector.list_from(ResourceVersion(self.version().0));

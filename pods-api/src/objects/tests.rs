@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::apiserver::{ApiServerError, Event, Identity, Reflector, Resource};
 use crate::pod::testing::{PodSketch, snapshot_of};
 use crate::testing::api_server::{SECOND, client, connect_with, connector, fake_api_server};
 use crate::util::memory::{MemoryLimit, RESERVED_BYTES};
@@ -119,11 +120,49 @@ async fn long_streaming_list_can_take_longer_than_another_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_refused_page_is_repeated_and_not_before_the_api_server_allows_it() {
+async fn first_ordinary_list_is_consistent_and_has_no_pages_but_a_later_one_is_from_the_cache() {
     let server = cluster("first");
     server.change(|cluster| {
         add_namespaces(cluster, 1200);
         cluster.no_streaming_lists = true;
+    });
+    let fixture = Fixture::start(&server);
+    fixture.until_current(ObjectKind::Namespace).await;
+    server.cluster().add_namespace("new");
+    fixture.until(ObjectKind::Namespace, |cached| cached.objects.len() == 1203).await;
+    server.cluster().disrupt(Disruption::Expire);
+    fixture.until(ObjectKind::Namespace, |cached| cached.lists == 2).await;
+
+    let mut lists = requests_for_namespaces(&server);
+    lists.retain(|target| !target.contains("watch=1"));
+    let [first, second] = &lists[..] else { panic!("{lists:?}") };
+    assert_eq!(first, "/api/v1/namespaces?");
+    assert!(second.contains("resourceVersionMatch=NotOlderThan"), "{second}");
+}
+
+/// Lists all Nodes of a cluster that has this many and no streaming lists. Returns how many have arrived.
+async fn list_in_pages(server: &FakeApiServer, nodes: usize) -> Result<usize, ApiServerError> {
+    server.change(|cluster| {
+        cluster.no_streaming_lists = true;
+        for number in 1..nodes {
+            cluster.put("nodes", json!({"metadata": {"name": format!("other-{number}")}}));
+        }
+    });
+    let cached = Sender::<CachedObjects>::default().subscribe();
+    let collection = follow::collection(Resource::Nodes, Identity::Own, None, ListLimit::default(), cached);
+    let server = server.clone();
+    let mut reflector = Reflector::new(connect_with(move || client(&server, "own")), collection);
+    loop {
+        if let Event::Listed(nodes, _) = reflector.next().await? {
+            return Ok(nodes.len());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_refused_page_is_repeated_and_not_before_the_api_server_allows_it() {
+    let server = cluster("first");
+    server.change(|cluster| {
         cluster.refusals.extend([
             busy("limit=500&resource", 3),
             busy("A500", 7),
@@ -132,13 +171,10 @@ async fn only_the_refused_page_is_repeated_and_not_before_the_api_server_allows_
         ]);
         cluster.refuse("A1000", 503, "ServiceUnavailable");
     });
-    let fixture = Fixture::start(&server);
-    fixture.until_current(ObjectKind::Namespace).await;
-    assert_eq!(fixture.namespaces().objects.len(), 1202);
+    assert_eq!(list_in_pages(&server, 1200).await.unwrap(), 1200);
 
     let cluster = server.cluster();
-    let pages: Vec<_> =
-        cluster.requests.iter().filter(|it| it.target.contains("/namespaces?limit")).collect();
+    let pages: Vec<_> = cluster.requests.iter().filter(|it| it.target.contains("/nodes?limit")).collect();
     assert_eq!(pages.iter().filter(|page| page.answered().unwrap().1 == 200).count(), 3);
     assert!(cluster.refusals.is_empty());
     for pair in pages.windows(2) {
@@ -149,16 +185,9 @@ async fn only_the_refused_page_is_repeated_and_not_before_the_api_server_allows_
 #[tokio::test(start_paused = true)]
 async fn page_that_is_always_refused_ends_its_list() {
     let server = cluster("first");
-    server.change(|cluster| {
-        add_namespaces(cluster, 600);
-        cluster.no_streaming_lists = true;
-        cluster.refusals.extend(vec![busy("continue=", 1); 100]);
-    });
-    let fixture = Fixture::start(&server);
-    let is_refused =
-        |cached: &CachedObjects| matches!(&cached.state, ObjectsState::Behind(it) if it.contains("429"));
-    fixture.until(ObjectKind::Namespace, is_refused).await;
-    assert!(!fixture.namespaces().exist());
+    server.cluster().refusals.extend(vec![busy("continue=", 1); 100]);
+    let error = list_in_pages(&server, 600).await.unwrap_err();
+    assert!(error.to_string().contains("429"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -109,15 +109,29 @@ async fn new_pod_causes_one_consistent_read_and_many_share_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_follow_a_list_from_a_cache_and_do_not_depend_on_a_list_that_hangs() {
-    for (hanging, wait) in [(None, SECOND), (Some("resourceVersion=0"), 11 * SECOND)] {
-        let api = cluster();
-        api.change(|cluster| {
-            cluster.no_streaming_lists = true;
-            cluster.hanging = hanging;
-        });
-        assert_eq!(Running::start(&api, None).told_after(wait).await, ["web in shop1"]);
-        assert_eq!(api.count(READ), 1);
+async fn reads_do_not_depend_on_a_list_that_hangs() {
+    let api = cluster();
+    api.cluster().hanging = Some("sendInitialEvents");
+    assert_eq!(Running::start(&api, None).told_after(11 * SECOND).await, ["web in shop1"]);
+    assert_eq!(api.count(READ), 1);
+}
+
+#[tokio::test]
+async fn first_sync_has_the_namespaces_of_the_pods_without_streaming_lists() {
+    let api = cluster();
+    api.change(|cluster| {
+        cluster.no_streaming_lists = true;
+        cluster.hanging = Some(READ);
+    });
+    let directory = tempfile::tempdir().unwrap();
+    // The second start has saved namespaces, but no saved verdict.
+    for _ in 0..2 {
+        let mut running = Running::start(&api, Some(directory.path()));
+        let sync = running.sync().await;
+        assert!(sync.contains(&"web in shop1".to_owned()), "{sync:?}");
+        running.stop.cancel();
+        running.saver.join_next().await;
+        std::fs::remove_file(directory.path().join("pod-namespaces")).unwrap();
     }
 }
 
