@@ -3,6 +3,9 @@
 //! A save appends the changed pods to the journal. To *fold* the journal is to write all pods to a new file,
 //! and to remove the journal. The saver folds it when it is as large as that file, so on average it writes
 //! each change twice.
+//!
+//! Until a fold, the files still have each deleted pod, with the secrets in its environment. So the saver also
+//! folds the journal when it is an hour old, and when the server stops.
 
 use std::io;
 use std::path::PathBuf;
@@ -23,6 +26,9 @@ use crate::util::supervisor::spawn_thread;
 
 /// How long the saver waits for further changes before it saves.
 const DELAY: Duration = Duration::from_secs(1);
+
+/// The longest time for which the files keep a deleted pod, or an old state of a pod.
+const MAX_JOURNAL_AGE: Duration = Duration::from_secs(3600);
 
 /// How long the saver waits after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -133,7 +139,7 @@ struct SaverInbox {
 
 /// Why the thread saves now.
 enum SaveReason {
-    /// Changes have waited long enough.
+    /// Changes have waited long enough, or the journal is too old.
     Due,
     /// A [`SaveTrigger`] waits until this is dropped.
     Request(oneshot::Sender<()>),
@@ -149,6 +155,8 @@ struct Saver {
     boot: BootRecord,
     /// `None` before the first save, and after a failure.
     journal: Option<JournalWriter>,
+    /// When the journal must be folded. `None` while it has no entry.
+    fold_at: Option<Instant>,
     report: Arc<ArcCell<SaveReport>>,
 }
 
@@ -167,6 +175,7 @@ impl Saver {
             unsaved,
             boot: BootRecord::current(),
             journal: None,
+            fold_at: None,
             report: Arc::new(ArcCell::new(report)),
         }
     }
@@ -185,7 +194,11 @@ impl Saver {
 
             let now = Instant::now();
             self.set_runtime_socket(runtime_socket());
-            let delay = if is_complete() { self.save() } else { DELAY };
+            let has_changed_since_fold = self.fold_at.is_some() || !self.unsaved.is_empty();
+            if matches!(reason, SaveReason::Stop) && has_changed_since_fold {
+                self.unsaved.add_all();
+            }
+            let delay = if is_complete() { self.save(now) } else { DELAY };
             next_save = now + delay;
 
             match reason {
@@ -204,7 +217,8 @@ impl Saver {
     fn wait(&self, inbox: &mut SaverInbox, mut next_save: Instant) -> SaveReason {
         loop {
             let (changes, timer) = if self.unsaved.is_empty() {
-                (inbox.publications.clone(), channel::never())
+                let fold_at = self.fold_at.map(|fold_at| fold_at.max(next_save));
+                (inbox.publications.clone(), fold_at.map_or_else(channel::never, channel::at))
             } else {
                 // Further changes must not postpone the save.
                 (channel::never(), channel::at(next_save))
@@ -236,15 +250,19 @@ impl Saver {
     }
 
     /// Appends to the journal if possible, or else folds it. Returns the journal for the next save.
-    fn write(&mut self) -> io::Result<JournalWriter> {
+    fn write(&mut self, now: Instant) -> io::Result<JournalWriter> {
         // Both are taken for a fold, too: it replaces the journal, and its snapshot has the changes.
         if let (Some(mut journal), Some(changed)) = (self.journal.take(), self.unsaved.take()) {
             match file::append(&self.directory, &mut journal, &changed) {
-                Ok(()) => return Ok(journal),
+                Ok(()) => {
+                    self.fold_at.get_or_insert(now + MAX_JOURNAL_AGE);
+                    return Ok(journal);
+                }
                 Err(reason) => tracing::debug!(%reason, "folding the journal"),
             }
         }
 
+        self.fold_at = None;
         let snapshot = self.snapshots.load_full();
         let id = file::save(&self.directory, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()))?;
         self.boot.save(&self.directory, id)?;
@@ -252,13 +270,16 @@ impl Saver {
     }
 
     /// Saves the pods. Returns how long to wait before the next save.
-    fn save(&mut self) -> Duration {
+    fn save(&mut self, now: Instant) -> Duration {
+        if self.fold_at.is_some_and(|fold_at| fold_at <= now) {
+            self.unsaved.add_all();
+        }
         if self.unsaved.is_empty() {
             return DELAY;
         }
 
         let mut report = (*self.report.load_full()).clone();
-        let delay = match self.write() {
+        let delay = match self.write(now) {
             Ok(journal) => {
                 self.journal = Some(journal);
                 report.saved_at = Some(Instant::now());

@@ -49,7 +49,7 @@ impl SavedStore {
     #[track_caller]
     fn save(&mut self, first: usize, generation: u64) {
         self.change(first, generation);
-        self.saver.save();
+        self.saver.save(Instant::now());
         assert_eq!(self.load(), self.served());
     }
 
@@ -69,6 +69,12 @@ impl SavedStore {
 
     fn read(&self, name: &str) -> Vec<u8> {
         fs::read(self.path(name)).unwrap_or_default()
+    }
+
+    /// Whether the file or its journal has the bytes of a pod.
+    fn has_on_disk(&self, pod: &[u8]) -> bool {
+        let bytes = [self.read("pods"), self.read("pods.journal")].concat();
+        bytes.windows(pod.len()).any(|window| window == pod)
     }
 
     /// Replaces the file with one that has one pod, and leaves the journal.
@@ -128,7 +134,7 @@ fn journal_of_an_older_file_is_ignored() {
     let journal = store.read("pods.journal");
     store.change(2, 1);
     store.saver.unsaved.add_all();
-    store.saver.save();
+    store.saver.save(Instant::now());
     fs::write(store.path("pods.journal"), journal).unwrap();
     assert_eq!(store.load(), store.served(), "after a kill between the two steps of a fold");
 
@@ -158,26 +164,64 @@ fn changes_of_a_failed_save_are_in_the_next_one() {
     fs::remove_file(store.path("pods")).unwrap();
     fs::create_dir(store.path("pods")).unwrap();
     store.change(1, 1);
-    assert_eq!(store.saver.save(), RETRY_DELAY);
+    assert_eq!(store.saver.save(Instant::now()), RETRY_DELAY);
     fs::remove_dir(store.path("pods")).unwrap();
-    assert_eq!(store.saver.save(), DELAY);
+    assert_eq!(store.saver.save(Instant::now()), DELAY);
     assert_eq!(store.load(), store.served());
 }
 
+#[test]
+fn deleted_pod_leaves_the_files_after_an_hour_with_and_without_later_changes() {
+    for has_later_change in [false, true] {
+        let mut store = SavedStore::new();
+        let deleted = store.served().remove(0);
+        let deleted_at = Instant::now();
+        store.change(1, 0);
+        store.saver.save(deleted_at);
+
+        if has_later_change {
+            store.change(1, 1);
+        }
+        store.saver.save(deleted_at + MAX_JOURNAL_AGE - DELAY);
+        assert!(store.has_on_disk(&deleted), "a deletion does not rewrite all pods");
+        store.saver.save(deleted_at + MAX_JOURNAL_AGE);
+        assert!(!store.has_on_disk(&deleted));
+        assert_eq!(store.load(), store.served());
+        assert_eq!(store.saver.fold_at, None, "an idle server writes nothing more");
+    }
+}
+
+#[test]
+fn idle_thread_wakes_when_the_journal_is_too_old() {
+    let mut store = SavedStore::new();
+    let (_stop, stopped) = channel::bounded(0);
+    let (_trigger, requests) = channel::bounded(1);
+    let mut inbox = SaverInbox { stopped, requests, publications: channel::never() };
+    let now = Instant::now();
+    store.saver.fold_at = Some(now);
+
+    let waiting = std::thread::spawn(move || store.saver.wait(&mut inbox, now));
+    eventually("the end of the wait", || waiting.is_finished());
+    assert!(matches!(waiting.join().unwrap(), SaveReason::Due));
+}
+
 #[tokio::test]
-async fn handover_and_stop_append_the_last_changes() {
+async fn handover_appends_the_last_changes_and_a_stop_leaves_no_deleted_pod() {
     let store = SavedStore::new();
     let (snapshots, unsaved) = (store.store.snapshots(), store.saver.unsaved.clone());
     unsaved.add_all();
     let saver = StateSaver::spawn(store.path(""), NODE.into(), snapshots, unsaved, || true, || None).unwrap();
     saver.trigger.save().await;
     let file = store.read("pods");
+    let deleted = store.served().remove(0);
 
     store.change(1, 1);
     saver.trigger.save().await;
     assert_eq!(store.load(), store.served());
+    assert_eq!(store.read("pods"), file);
+
     store.change(2, 1);
     drop(saver);
     assert_eq!(store.load(), store.served());
-    assert_eq!(store.read("pods"), file);
+    assert!(!store.has_on_disk(&deleted));
 }
