@@ -6,7 +6,7 @@ use super::entry::{AccountName, Entry};
 use super::grant::Grant;
 use super::usage::UsageMeter;
 
-/// The policy's decision about a caller. Only a change of the entries can outdate it.
+/// The policy's decision about a caller. Only a change of the entries or of the awaited pods can outdate it.
 #[derive(Debug, Clone)]
 pub(crate) struct Decision {
     /// What the caller may do. `None` if nothing admits it.

@@ -146,6 +146,11 @@ impl CurrentEntries {
 
     pub(crate) fn replace(&self, entries: Entries) {
         self.entries.store(Arc::new(entries));
+        self.notify_connections();
+    }
+
+    /// Makes the connections of the Kubernetes API check whether their decision is outdated.
+    pub(crate) fn notify_connections(&self) {
         self.changes.send_replace(());
     }
 

@@ -3,7 +3,9 @@
 //! `service` and `watch` enforce the decisions and limits. Only `peer` and `process` read data from the
 //! system.
 
+mod awaited_pods;
 mod decision;
+mod deleted_pods;
 mod entries;
 mod entry;
 mod grant;
@@ -28,7 +30,7 @@ pub use identity::{Identify, Identity};
 pub(crate) use peer::lacks_peer_pidfd;
 pub use peer::{Peer, PeerKey};
 pub use policy::Policy;
-pub(crate) use policy::{AwaitedPods, UsageSource};
+pub(crate) use policy::UsageSource;
 pub(crate) use process::{has_proc_of_this_namespace, is_alive};
 pub use rate::{RateClass, RateConfig, RateLimited};
 pub use resource::{Exhausted, Resource, ResourceLimits, Scope};

@@ -12,18 +12,22 @@ use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+
+use super::awaited_pods::AwaitedPods;
 use super::decision::{Binding, Decision, Undecided};
+use super::deleted_pods::DeletedPods;
 use super::entries::{CurrentEntries, Entries};
 use super::entry::{AccountName, Entry, EntryEffect};
 use super::identity::Identity;
 use super::peer::Peer;
 use super::rule::{Rule, Subject};
 use super::usage::{Usage, UsageMeter, UsageTotals};
-use crate::pod::{PodUid, Record, Snapshot};
+use crate::pod::{Record, Snapshot};
 use crate::wire::number;
 use crate::wire::varint::text_of;
 
-/// The access policy. Clones share the entries and the counters.
+/// The access policy. Clones share the entries, the counters, and what is known about missing pods.
 #[derive(Debug, Clone)]
 pub struct Policy {
     rules: Vec<Rule>,
@@ -36,17 +40,9 @@ pub struct Policy {
     entry_directory: Option<PathBuf>,
     /// The name of the chart's value `access.accounts`, if the chart has set the rules.
     chart_accounts: Option<String>,
-    awaited_pods: AwaitedPods,
-}
-
-/// The pods in which root waits until the server has received them, because an entry may apply to them.
-#[derive(Debug, Clone)]
-pub(crate) enum AwaitedPods {
-    /// All that the API server can have, except the server's own. There, `doctor` must work when no list
-    /// succeeds. In a node that runs in a pod, every process seems to be in that pod, which never arrives.
-    OfCluster { own: Option<PodUid> },
-    /// The server gets only static pods, which have no service account.
-    None,
+    awaited_pods: Arc<AwaitedPods>,
+    /// The store's thread replaces them.
+    deleted_pods: Arc<ArcSwap<DeletedPods>>,
 }
 
 /// What the callers of one rule or entry have done.
@@ -75,7 +71,8 @@ impl Policy {
             entries: Arc::default(),
             entry_directory: None,
             chart_accounts: None,
-            awaited_pods: AwaitedPods::OfCluster { own: None },
+            awaited_pods: Arc::default(),
+            deleted_pods: Arc::default(),
         }
     }
 
@@ -98,10 +95,6 @@ impl Policy {
         Self { entry_directory, ..self }
     }
 
-    pub(crate) fn awaiting(self, awaited_pods: AwaitedPods) -> Self {
-        Self { awaited_pods, ..self }
-    }
-
     /// Returns a policy with the same entries, in which `first` come before the rules of this one.
     pub(crate) fn after_rules(&self, first: &[Rule]) -> Self {
         let Self { rules, usage_of_rules, .. } = Self::new([first, &self.rules].concat());
@@ -114,6 +107,14 @@ impl Policy {
 
     pub(crate) fn entries(&self) -> &Arc<CurrentEntries> {
         &self.entries
+    }
+
+    pub(crate) fn awaited_pods(&self) -> &AwaitedPods {
+        &self.awaited_pods
+    }
+
+    pub(crate) fn deleted_pods(&self) -> &ArcSwap<DeletedPods> {
+        &self.deleted_pods
     }
 
     /// Returns the chart's value that admits a subject, as Helm's `--set` takes it.
@@ -239,14 +240,19 @@ impl Policy {
             return if may_have_entry { Err(Undecided::Entries) } else { Ok(None) };
         };
 
-        let Some(pod) = pods.get_or_deleted(uid.as_str()) else {
+        let account = match pods.get_or_deleted(uid.as_str()) {
+            Some(pod) => Some(AccountName::of(pod)),
+            // The entry limits root there. It admits nobody else to a pod that was deleted so long ago.
+            None if is_admitted_as_root => self.deleted_pods.load().account_of(uid).cloned(),
+            None => None,
+        };
+        let Some(account) = account else {
             let must_wait = !entries.is_empty() && (!is_admitted_as_root || self.awaited_pods.contains(uid));
             if must_wait {
                 return Err(Undecided::Entries);
             }
             return Ok(Some(Binding { account: None, entry: None }));
         };
-        let account = AccountName::of(pod);
         let entry = entries.get(&account).map(|known| known.entry.clone());
         Ok(Some(Binding { account: Some(account), entry }))
     }
@@ -311,15 +317,6 @@ impl Policy {
             Some(pod) => account_of(pod),
             None => Subject::PodUid(uid.clone()),
         }
-    }
-}
-
-impl AwaitedPods {
-    fn contains(&self, uid: &PodUid) -> bool {
-        let Self::OfCluster { own } = self else { return false };
-        // The API server gives each pod a UUID. Only the kubelet makes such a hash, for a static pod.
-        let is_static = uid.as_str().len() == 32 && uid.as_str().bytes().all(|byte| byte.is_ascii_hexdigit());
-        !is_static && own.as_ref() != Some(uid)
     }
 }
 
@@ -517,16 +514,33 @@ mod tests {
 
     #[test]
     fn root_waits_only_for_a_pod_that_can_arrive_with_an_entry() {
-        let own = AwaitedPods::OfCluster { own: Some("u-own".into()) };
-        let policy = with_entry(&["uid=0"], AGENT).awaiting(own);
+        let policy = with_entry(&["uid=0"], AGENT);
+        policy.awaited_pods.set_own("u-own".into());
         let static_uid = "0123456789abcdef0123456789abcdef";
         for (uid, expected) in [("u-new", "?"), ("u-own", "uid=0"), (static_uid, "uid=0")] {
             assert_eq!(decision(&policy, &root(in_pod(uid))), expected, "{uid}");
             assert_eq!(decision(&policy, &in_pod(uid)), "?", "{uid}");
         }
-        assert_eq!(decision(&policy.clone().awaiting(AwaitedPods::None), &root(in_pod("u-new"))), "uid=0");
-        policy.entries.replace_by_texts(&[]);
+
+        policy.awaited_pods.limit_to(["u-saved".into()].into());
         assert_eq!(decision(&policy, &root(in_pod("u-new"))), "uid=0");
+        assert_eq!(decision(&policy, &root(in_pod("u-saved"))), "?");
+        policy.entries.replace_by_texts(&[]);
+        assert_eq!(decision(&policy, &root(in_pod("u-saved"))), "uid=0");
+    }
+
+    #[test]
+    fn entry_binds_root_in_a_forgotten_pod_and_admits_nobody_else_there() {
+        let policy = with_entry(&["uid=0"], AGENT);
+        let agent = PodSketch::new("u-old").namespace("monitoring").service_account("agent");
+        let forgotten = snapshot_of(&[agent, PodSketch::new("u-other")]);
+        let deleted = DeletedPods::default().next(forgotten.iter().map(Arc::as_ref), |_| true);
+        policy.deleted_pods.store(Arc::new(deleted));
+
+        assert_eq!(decision(&policy, &root(in_pod("u-old"))), AGENT_RULE);
+        assert_eq!(decision(&policy, &root(in_pod("u-other"))), "uid=0");
+        assert_eq!(decision(&policy, &in_pod("u-old")), "?");
+        assert_eq!(decision(&policy, &Peer::of_pod("u-old".into())), "?");
     }
 
     #[test]

@@ -19,11 +19,11 @@ use super::privileges::with_own_user_limits;
 use super::reflection::with_reflection;
 use super::sockets::{Listeners, NamedSockets};
 use super::watchdog::WatchedThread;
-use crate::access::{AwaitedPods, Grant, Identify, Identity, Shares};
+use crate::access::{Grant, Identify, Identity, Shares};
 use crate::api::grpc::GrpcServer;
 use crate::config::Config;
 use crate::net::transport::{Listener, Reactor, ReactorConfig, ReactorResources, ShutdownOutcome};
-use crate::pod::{Pid, SourceId};
+use crate::pod::{Pid, PodUid};
 use crate::service::{RefusalLog, Service};
 use crate::source::kernel::{ContainerThread, Locator};
 use crate::util::blocking::Blocking;
@@ -88,11 +88,14 @@ impl ClientServer {
         )
         .map_err(AppError::start("the containers thread"))?;
 
+        if let Some(pod) = own_pod(&*locator) {
+            config.policy.awaited_pods().set_own(pod);
+        }
         let service = Arc::new(Service {
             store: pipeline.store.clone(),
             hub: pipeline.hub.clone(),
             lists: pipeline.lists.clone(),
-            policy: config.policy.clone().awaiting(awaited_pods(config, &*locator)),
+            policy: config.policy.clone(),
             identify: locator.clone(),
             locate: locator,
             has_sandboxes: config.cri.is_some(),
@@ -110,6 +113,9 @@ impl ClientServer {
         let routes = with_reflection(Routes::new(health_service));
         let server = GrpcServer::new(service.clone(), routes, tokio::runtime::Handle::current());
         let reactor = Reactor::spawn_waiting(server.clone(), resources)?;
+        if let Some(missing_pods) = &pipeline.missing_pods {
+            missing_pods.set_reactor(&reactor);
+        }
 
         let kubelet_socket = config.kubelet_socket.as_ref().map(|path| config.listener(path));
         Ok(Self {
@@ -261,15 +267,13 @@ fn start_kubernetes_api(
     Ok(Some(Arc::new(endpoint)))
 }
 
-/// Returns the pods that can arrive with a service account.
-fn awaited_pods(config: &Config, identify: &dyn Identify) -> AwaitedPods {
-    if !config.sources.contains(&SourceId::ApiServer) && !config.sources.contains(&SourceId::Upstream) {
-        return AwaitedPods::None;
-    }
-    let own_process = Pid::new(getpid().as_raw_pid()).zip(pidfd_open(getpid(), PidfdFlags::empty()).ok());
-    match own_process.map(|(pid, pidfd)| identify.identify(pid, pidfd.as_fd())) {
-        Some(Identity::Pod { uid, .. }) => AwaitedPods::OfCluster { own: Some(uid) },
-        _ => AwaitedPods::OfCluster { own: None },
+/// Returns the pod in which this server runs.
+fn own_pod(identify: &dyn Identify) -> Option<PodUid> {
+    let pid = Pid::new(getpid().as_raw_pid())?;
+    let pidfd = pidfd_open(getpid(), PidfdFlags::empty()).ok()?;
+    match identify.identify(pid, pidfd.as_fd()) {
+        Identity::Pod { uid, .. } => Some(uid),
+        Identity::Host | Identity::Unknown => None,
     }
 }
 

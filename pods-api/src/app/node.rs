@@ -147,6 +147,11 @@ impl LocalNode {
         self.api_server.as_ref().is_some_and(|access| access.credentials().is_ok())
     }
 
+    /// Whether a source can deliver the pods of a cluster, as things are at the start.
+    pub(super) fn has_source_of_cluster(&self) -> bool {
+        self.has_kubelet_socket || self.has_credentials()
+    }
+
     /// The sources that must have been read before the server answers calls: those of `--require`, or all
     /// that are in use.
     ///
@@ -177,7 +182,7 @@ impl LocalNode {
 
     /// Whether another source than the manifests shows which UIDs the kubelet gave to static pods.
     pub(super) fn shows_static_uids(&self, config: &Config) -> bool {
-        config.cri.is_some() || self.has_kubelet_socket || self.has_credentials()
+        config.cri.is_some() || self.has_source_of_cluster()
     }
 }
 

@@ -78,6 +78,9 @@ impl Server<'_> {
             state::remove_unfinished_files(directory);
         }
         self.pipeline.sources.start_saving();
+        if let Some(missing_pods) = &self.pipeline.missing_pods {
+            missing_pods.start_saving();
+        }
         let handover = HandoverSocket::bind(self.config);
         self.policy.save();
 

@@ -20,7 +20,8 @@ impl Service {
         }
         // The connection can have sent events since the change.
         let pod = caller.peer.pod().and_then(|uid| pods.get_or_deleted(uid.as_str()));
-        self.expire_revisions(pod.map(|pod| AccountName::of(pod)));
+        let account = pod.map(|pod| AccountName::of(pod));
+        self.expire_revisions(account.or_else(|| decision.account().cloned()));
         true
     }
 

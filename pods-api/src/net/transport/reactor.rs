@@ -193,6 +193,16 @@ impl Reactor {
         self.state.request_recheck();
     }
 
+    /// Returns a call with which another thread can do the same as [`Reactor::recheck_connections`].
+    pub(crate) fn connection_rechecker(&self) -> impl Fn() + Send + Sync + use<> {
+        let state = Arc::downgrade(&self.state);
+        move || {
+            if let Some(state) = state.upgrade() {
+                state.request_recheck();
+            }
+        }
+    }
+
     /// Drops the listener, and asks every connection to finish. Returns when no worker accepts connections
     /// any more, or at `deadline`. Clients that wait at a socket stay there, for another process that has it.
     pub(crate) fn stop_accepting(&self, deadline: Instant) {

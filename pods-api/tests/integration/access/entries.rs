@@ -3,9 +3,9 @@
 
 use std::collections::HashMap;
 use std::fs;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Lines};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 
 use pods_api::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
@@ -111,6 +111,27 @@ impl Node {
     fn list(&self, server: &Server, pod: &str) -> Result<String, String> {
         self.run(server, pod, &["get", "pods", "-A", "-o", "json"])
     }
+
+    /// Opens a watch at the Kubernetes API in a pod, and reads the events of the two first pods.
+    fn watch_over_http(&self, server: &Server, pod: &str) -> (Lines<BufReader<ChildStdout>>, ChildGuard) {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--no-buffer", "--max-time", "120", "--unix-socket"]);
+        curl.arg(server.kubernetes_socket()).arg("http://node/api/v1/pods?watch=1");
+        let mut curl = ChildGuard(within(&self.cgroup(pod), &curl).stdout(Stdio::piped()).spawn().unwrap());
+        let mut events = BufReader::new(curl.0.stdout.take().unwrap()).lines();
+        assert_eq!(events.by_ref().take(2).count(), 2);
+        (events, curl)
+    }
+}
+
+/// Reads until a watch ends, and returns its status.
+fn end_of_watch(client: &mut RawClient, stream: u32) -> Code {
+    let mut answers = HashMap::new();
+    // The GOAWAY comes first.
+    while let Some(frame) = client.read()
+        && (frame.stream == 0 || client.take(&frame, &mut answers).is_none())
+    {}
+    answers[&stream].status().0
 }
 
 fn has_cgroups() -> bool {
@@ -163,6 +184,72 @@ fn entry_binds_root_in_its_pods_and_nowhere_else() {
 }
 
 #[test]
+fn root_keeps_its_rights_in_a_forgotten_pod_that_still_runs_also_after_a_restart() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "");
+    for pod in [FIRST, SECOND] {
+        node.cgroup(pod);
+    }
+    let mut server = node.setup().arguments(&[&node.cgroups.argument(), "--tombstone-seconds=0"]).start();
+    let assert_rights = |server: &Server| {
+        let bound = node.list(server, FIRST).unwrap();
+        assert!(bound.contains(THIRD) && !bound.contains(FIRST) && !bound.contains(SECRET), "{bound}");
+        assert!(node.list(server, SECOND).unwrap().contains(SECRET));
+    };
+
+    // The first pod is deleted while the server runs, and the second one while it is down.
+    node.api_server.cluster().delete("pods", FIRST);
+    node.add_pod(THIRD, "third");
+    eventually("the changes", TIMEOUT, || node.list(&server, THIRD).ok());
+    assert_rights(&server);
+    assert!(server.stop().success());
+    node.api_server.cluster().delete("pods", SECOND);
+    for _ in 0..2 {
+        server.restart();
+        eventually("the list", TIMEOUT, || node.list(&server, THIRD).ok().filter(|it| !it.contains(SECOND)));
+        assert_rights(&server);
+        assert!(server.stop().success());
+    }
+}
+
+#[test]
+fn root_does_not_wait_without_credentials_and_is_bound_once_its_pod_arrives() {
+    if connect_if_asked() || !has_cgroups() || !can_run(&[Need::Program("curl")]) {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "");
+    node.admit("third", "");
+    let mut server = node.start();
+    server.wait_for_report("pods saved to");
+    assert!(server.stop().success());
+    let [kubeconfig, moved] = ["kubeconfig", "moved"].map(|name| node.files.path().join(name));
+    fs::rename(&kubeconfig, &moved).unwrap();
+    node.add_pod(THIRD, "third");
+    server.restart();
+
+    let saved = eventually("the saved pods", TIMEOUT, || node.list(&server, FIRST).ok());
+    assert!(!saved.contains(SECRET), "a saved pod keeps its entry");
+    assert!(node.list(&server, THIRD).unwrap().contains(SECRET));
+    let test = "access::entries::root_does_not_wait_without_credentials_and_is_bound_once_its_pod_arrives";
+    let (socket, _child) = connected_by(test, &server, &node.cgroup(THIRD), true);
+    let mut client = RawClient::over(socket, &[]);
+    let stream = client.call("/v1alpha1.Pods/WatchPods", &[], &[]);
+    client.read_until(&[stream], 3, &mut HashMap::new());
+    let (mut events, _curl) = node.watch_over_http(&server, THIRD);
+
+    fs::rename(moved, kubeconfig).unwrap();
+    assert_eq!(end_of_watch(&mut client, stream), Code::Unavailable);
+    assert!(events.next().is_none());
+    assert!(!node.list(&server, THIRD).unwrap().contains(SECRET));
+    let unknown = node.list(&server, "7c0f6a52-0000-4000-8000-000000000004").unwrap_err();
+    assert!(unknown.contains("not known to this server yet"), "{unknown}");
+}
+
+#[test]
 fn change_ends_only_the_connections_of_its_account() {
     if connect_if_asked() || !has_cgroups() || !can_run(&[Need::Program("curl")]) {
         return;
@@ -176,22 +263,13 @@ fn change_ends_only_the_connections_of_its_account() {
         let (socket, child) = connected_by(test, &server, &node.cgroup(pod), true);
         (RawClient::over(socket, &[]), child)
     };
-    let watch_http = |pod: &str| {
-        let mut curl = Command::new("curl");
-        curl.args(["--silent", "--no-buffer", "--max-time", "120", "--unix-socket"]);
-        curl.arg(server.kubernetes_socket()).arg("http://node/api/v1/pods?watch=1");
-        let mut curl = ChildGuard(within(&node.cgroup(pod), &curl).stdout(Stdio::piped()).spawn().unwrap());
-        let mut events = BufReader::new(curl.0.stdout.take().unwrap()).lines();
-        assert_eq!(events.by_ref().take(2).count(), 2);
-        (events, curl)
-    };
     let [mut changed, mut other] = [FIRST, SECOND].map(|pod| {
         let (mut client, child) = connect(pod);
         let stream = client.call("/v1alpha1.Pods/WatchPods", &[], &[]);
         client.read_until(&[stream], 3, &mut HashMap::new());
         (client, stream, child)
     });
-    let [mut changed_http, mut other_http] = [FIRST, SECOND].map(watch_http);
+    let [mut changed_http, mut other_http] = [FIRST, SECOND].map(|pod| node.watch_over_http(&server, pod));
     let _idle = connect(FIRST);
     eventually("all connections", TIMEOUT, || (metric(&server, "connections", "first") == 3.0).then_some(()));
     assert_eq!(metric(&server, "calls_total", "first"), 2.0);
@@ -199,13 +277,7 @@ fn change_ends_only_the_connections_of_its_account() {
 
     node.admit("first", "namespaces: [first]");
     node.admit("third", "");
-    let mut answers = HashMap::new();
-    // The GOAWAY comes first.
-    while let Some(frame) = changed.0.read()
-        && (frame.stream == 0 || changed.0.take(&frame, &mut answers).is_none())
-    {}
-    let end = &answers[&changed.1];
-    assert_eq!(end.status().0, Code::Unavailable, "{:?}", end.status());
+    assert_eq!(end_of_watch(&mut changed.0, changed.1), Code::Unavailable);
     assert!(changed_http.0.next().is_none());
     eventually("no connection", TIMEOUT, || (metric(&server, "connections", "first") == 0.0).then_some(()));
     assert_eq!(metric(&server, "calls_total", "first"), 2.0, "the counters outlast a change");
