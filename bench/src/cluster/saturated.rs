@@ -70,9 +70,9 @@ pub(crate) fn compare_latencies(
     signal_spinning(node, Signal::STOP)?;
     set_reservation(node, true)?;
     signal_spinning(node, Signal::CONT)?;
+    setup.wait(SETTLE_TIME)?;
     let mut latencies = Latencies::start(node, OUR_SOCKET, Samples { has_lookups: true, ..samples }, setup)?;
     latencies.compare_exits_with(exit_at_rest);
-    setup.wait(SETTLE_TIME)?;
     for round in 1..=rounds {
         setup.step(&format!("round {round} of {rounds}: with the reservation"))?;
         latencies.measure("with the reservation")?;

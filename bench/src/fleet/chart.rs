@@ -80,7 +80,8 @@ fn reserve(node: &TestNode, is_on: bool, setup: &ExperimentSetup) -> anyhow::Res
     let deadline = Instant::now() + ROLLOUT_TIMEOUT;
     loop {
         let has_old_ended = !Path::new(&format!("/proc/{old}")).exists();
-        if has_old_ended && has_reserved_threads(process(node, "serve")?)? == is_on {
+        let new_value = process(node, "serve").and_then(has_reserved_threads).ok();
+        if has_old_ended && new_value == Some(is_on) {
             return Ok(());
         }
         ensure!(Instant::now() < deadline, "cpuReservation.enabled={is_on} has no effect");
