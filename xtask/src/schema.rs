@@ -1,4 +1,4 @@
-//! `cargo xtask schema`: updates the schema of a pod from a version of the Go module k8s.io/api.
+//! `cargo xtask schema`: updates the schemas of a pod and a namespace from a version of the Go module k8s.io/api.
 //!
 //! It only reads the module's files, so it needs no Go compiler that can build them.
 
@@ -17,8 +17,11 @@ use crate::shell::{download_go_module, root, say};
 use file::SchemaFile;
 use upstream::UpstreamPackage;
 
-/// The module and the directory of each package that the command updates. The first has the message Pod.
+/// The module and the directory of each package that the command updates. The first has the [`ROOTS`].
 const PACKAGES: [(&str, &str); 2] = [("k8s.io/api", "core/v1"), ("k8s.io/apimachinery", "pkg/apis/meta/v1")];
+
+/// The objects that the server reads in protobuf.
+const ROOTS: [&str; 2] = ["Pod", "Namespace"];
 
 /// Messages that JSON writes as one value. The server has code for each, and the command leaves them as they
 /// are.
@@ -72,9 +75,9 @@ fn changed_files(version: Option<&str>) -> Result<Vec<(PathBuf, String)>> {
     Ok(new.filter(|((_, new), old)| new != old).map(|(file, _)| file).collect())
 }
 
-/// Updates the message Pod, and every message in it.
+/// Updates the [`ROOTS`], and every message in them.
 fn update(files: &mut [SchemaFile], packages: &[UpstreamPackage]) -> Result<()> {
-    let mut waiting = vec![(0, "Pod")];
+    let mut waiting = Vec::from(ROOTS.map(|root| (0, root)));
     let mut done = BTreeSet::new();
     while let Some((index, message)) = waiting.pop() {
         if !done.insert((index, message)) {
@@ -124,6 +127,9 @@ message Part {
 message Common {
   optional Time at = 1;
 }
+message Namespace {
+  optional string phase = 1;
+}
 message Unused {
 }";
     const GO: &str = r#"type Pod struct {
@@ -135,6 +141,9 @@ type Part struct {
 	Key string `json:"key,omitempty" protobuf:"bytes,1,opt,name=key"`
 	Values []string `json:"values" protobuf:"bytes,2,rep,name=values"`
 	Common `json:"" protobuf:"bytes,3,req"`
+}
+type Namespace struct {
+	Phase string `json:"phase,omitempty" protobuf:"bytes,1,opt,name=phase"`
 }
 type Common struct {
 	At metav1.Time `json:"at,omitempty" protobuf:"bytes,1,opt,name=at"`
@@ -155,6 +164,10 @@ type Common struct {
   optional bool removed = 2;
   optional int32 number = 3; // +keepZero
   map<string, Part> parts = 4;
+}
+
+message Namespace {
+  optional string phase = 1;
 }
 
 message Part {

@@ -11,9 +11,9 @@ use super::cached::ObjectsByName;
 use super::object::ClusterObject;
 use super::protobuf::read_namespace;
 use crate::apiserver::{MalformedResponse, MediaType};
-use crate::wire::number::{META_NAME, POD_METADATA};
-use crate::wire::varint::{last_field, text_of, valid_fields};
-use crate::wire::{OmittedFields, PodView, repair_text, without_invalid_times, without_managed_fields};
+use crate::wire::number::META_NAME;
+use crate::wire::varint::text_of;
+use crate::wire::{OmittedFields, namespace, repair_text, without_managed_fields};
 
 /// How much of a name is logged. A valid one has at most 253 characters.
 const MAX_NAME_CHARS: usize = 253;
@@ -59,13 +59,10 @@ fn read_json(text: &[u8]) -> Option<ClusterObject> {
     Some(object)
 }
 
-/// Reads a namespace without the times of its metadata that JSON cannot express.
-fn read_namespace_leniently(namespace: &[u8]) -> Option<ClusterObject> {
+/// Reads a namespace without the times that JSON cannot express.
+fn read_namespace_leniently(encoded: &[u8]) -> Option<ClusterObject> {
     let mut omitted = OmittedFields::default();
-    let mut repaired = without_invalid_times(last_field(namespace, POD_METADATA)?.raw, &mut omitted).ok()?;
-    for field in valid_fields(namespace).filter(|field| field.number != POD_METADATA) {
-        repaired.extend_from_slice(field.raw);
-    }
+    let repaired = namespace::without_invalid_times(encoded, &mut omitted).ok()?;
     let object = read_namespace(&repaired)?;
     tracing::warn!(name = &*object.name, fields = %omitted, "left out fields of a namespace whose times are not RFC 3339");
     Some(object)
@@ -86,14 +83,14 @@ fn name_of(media_type: MediaType, object: &[u8]) -> String {
         MediaType::Json => {
             serde_json::from_slice::<Named>(object).map(|it| it.metadata.name).unwrap_or_default()
         }
-        MediaType::Protobuf => text_of(PodView::of_metadata(object).metadata, META_NAME).to_owned(),
+        MediaType::Protobuf => text_of(namespace::metadata(object), META_NAME).to_owned(),
     };
     name.chars().take(MAX_NAME_CHARS).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use pods_api_proto::k8s::io::api::core::v1::Pod;
+    use pods_api_proto::k8s::io::api::core::v1::{Namespace, NamespaceCondition, NamespaceStatus};
     use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta, Time};
     use prost::Message as _;
 
@@ -102,6 +99,8 @@ mod tests {
     #[test]
     fn time_after_the_year_9999_is_left_out() {
         let time = Time { seconds: Some(253_402_304_399), nanos: None };
+        let condition = NamespaceCondition { last_transition_time: Some(time), ..Default::default() };
+        let status = NamespaceStatus { conditions: vec![condition], ..Default::default() };
         let entry =
             ManagedFieldsEntry { manager: Some("kubectl".into()), time: Some(time), ..Default::default() };
         let metadata = ObjectMeta {
@@ -111,13 +110,18 @@ mod tests {
             managed_fields: vec![entry],
             ..ObjectMeta::default()
         };
-        let encoded = Pod { metadata: Some(metadata), ..Pod::default() }.encode_to_vec();
+        let encoded =
+            Namespace { metadata: Some(metadata), spec: None, status: Some(status) }.encode_to_vec();
         let object = convert(MediaType::Protobuf, &encoded, &ObjectsByName::new()).unwrap();
         assert_eq!(object.to_message().labels["team"], "red");
         assert!(
             object.metadata.contains(r#""managedFields":[{"manager":"kubectl"}]"#),
             "{}",
             object.metadata
+        );
+        assert_eq!(
+            &*object.rest,
+            r#","spec":{},"status":{"conditions":[{"type":"","status":"","lastTransitionTime":null}]}}"#
         );
     }
 

@@ -40,12 +40,17 @@ pub fn canonical_pod(pod: &Bytes) -> Result<Bytes, DecodeError> {
 /// Like [`canonical_pod`], but does not check the pod's spec if it is this one, which is canonical.
 pub(crate) fn canonical_pod_with(pod: &Bytes, spec: Option<&[u8]>) -> Result<Bytes, DecodeError> {
     let is_checked = |field: &Field<'_>| field.number == POD_SPEC && spec.is_some() && field.bytes() == spec;
-    if check::is_canonical(schema::pod(), pod, &is_checked) { Ok(pod.clone()) } else { rewrite(pod) }
+    if check::is_canonical(schema::pod(), pod, &is_checked) {
+        Ok(pod.clone())
+    } else {
+        rewrite(schema::pod(), pod)
+    }
 }
 
-fn rewrite(pod: &[u8]) -> Result<Bytes, DecodeError> {
-    let mut out = Vec::with_capacity(pod.len());
-    put_message(&mut out, schema::pod(), &[pod])?;
+/// Returns a copy of a message in canonical form.
+pub(super) fn rewrite(message: &'static MessageSchema, bytes: &[u8]) -> Result<Bytes, DecodeError> {
+    let mut out = Vec::with_capacity(bytes.len());
+    put_message(&mut out, message, &[bytes])?;
     Ok(out.into())
 }
 
@@ -252,14 +257,14 @@ mod tests {
         ) {
             let mut choices = Choices::new(&entropy);
             let pod = testing::with_unknown_fields(&testing::pod_bytes(&mut Choices::new(&entropy)), &mut choices);
-            let canonical = rewrite(&pod).unwrap();
+            let canonical = rewrite(schema::pod(), &pod).unwrap();
             let damaged = damages.iter().filter(|_| !canonical.is_empty()).map(|(index, byte)| {
                 let mut bytes = canonical.to_vec();
                 *index.get_mut(&mut bytes) = *byte;
                 Bytes::from(bytes)
             });
             for bytes in damaged.chain([testing::scrambled(&pod, &mut choices), canonical.clone()]) {
-                let is_unchanged = rewrite(&bytes).is_ok_and(|rewritten| rewritten == bytes);
+                let is_unchanged = rewrite(schema::pod(), &bytes).is_ok_and(|rewritten| rewritten == bytes);
                 prop_assert_eq!(check::is_canonical(schema::pod(), &bytes, &|_| false), is_unchanged);
             }
         }

@@ -1,4 +1,4 @@
-//! Removes the times from a pod that have no form in JSON.
+//! Removes the times from a pod or a namespace that have no form in JSON.
 //!
 //! RFC 3339 has only years with four digits. But the API server stores any time: for example,
 //! `9999-12-31T23:59:59-01:00` is valid, and is in the year 10000 in UTC. A strict client rejects a whole list
@@ -50,7 +50,8 @@ pub(crate) fn remove_invalid_times(pod: &mut TreeNode, omitted: &mut OmittedFiel
     clean_object(schema::pod(), pod, "", omitted);
 }
 
-fn copy_message(
+/// Like [`without_invalid_times`], for any message. `parent` is its path.
+pub(super) fn copy_message(
     out: &mut Vec<u8>,
     message: &MessageSchema,
     bytes: &[u8],

@@ -1,4 +1,4 @@
-//! Writes an encoded pod as the JSON text of the Kubernetes API, in one pass and without a tree of values.
+//! Writes an encoded pod or namespace as the JSON text of the Kubernetes API, in one pass and without a tree of values.
 //!
 //! The values are those of [`super::pod_to_json`], and the members that the API server always writes. Each
 //! value is written with a comma after it, and the end of an object or a list replaces the last comma.
@@ -31,7 +31,7 @@ pub(crate) fn put_pod_member(out: &mut Vec<u8>, pod: &[u8], number: u32) -> Opti
 
 /// Like [`put_pod_member`], but also returns `None` if the field has several parts, or is not in canonical
 /// order.
-fn put_canonical_member(out: &mut Vec<u8>, pod: &[u8], field: &FieldSchema) -> Option<()> {
+pub(super) fn put_canonical_member(out: &mut Vec<u8>, pod: &[u8], field: &FieldSchema) -> Option<()> {
     let start = out.len();
     let mut parts = values_of(pod, field.number);
     out.extend_from_slice(field.json_prefix.as_bytes());
@@ -48,8 +48,17 @@ fn put_canonical_member(out: &mut Vec<u8>, pod: &[u8], field: &FieldSchema) -> O
 
 /// Appends the members of a canonical Pod whose fields follow the field `number`, each after a comma.
 pub(crate) fn put_pod_members_after(out: &mut Vec<u8>, pod: &[u8], number: u32) -> Option<()> {
-    let message = schema::pod();
-    let later = valid_fields(pod).filter(|it| it.number > number && message.by_number(it.number).is_some());
+    put_members_after(out, schema::pod(), pod, number)
+}
+
+/// Like [`put_pod_members_after`], for any message.
+pub(super) fn put_members_after(
+    out: &mut Vec<u8>,
+    message: &MessageSchema,
+    bytes: &[u8],
+    number: u32,
+) -> Option<()> {
+    let later = valid_fields(bytes).filter(|it| it.number > number && message.by_number(it.number).is_some());
     let later: Vec<u8> = later.flat_map(|field| field.raw).copied().collect();
     let required = &message.required[message.required.partition_point(|it| it.number <= number)..];
     out.push(b',');

@@ -1,4 +1,4 @@
-//! The schema of a Pod, built once from the embedded descriptor set.
+//! The schemas of a Pod and a Namespace, built once from the embedded descriptor set.
 //!
 //! The converters look up every field by its number. prost-reflect can do that, too, but it follows links
 //! each time; these tables only need an index.
@@ -11,7 +11,7 @@ mod go_types;
 
 use std::sync::LazyLock;
 
-/// The schemas of Pod and of every message in it, by [`MessageId`]. Pod is the first.
+/// The schemas of Pod, of Namespace, and then of every message in them, by [`MessageId`].
 static MESSAGES: LazyLock<Vec<MessageSchema>> = LazyLock::new(descriptors::read);
 
 /// A message that JSON does not write as an object of its fields. Field masks cannot select a part of it.
@@ -141,6 +141,11 @@ pub(crate) fn pod() -> &'static MessageSchema {
     &MESSAGES[0]
 }
 
+/// The schema of the message Namespace.
+pub(crate) fn namespace() -> &'static MessageSchema {
+    &MESSAGES[1]
+}
+
 /// The names of the sources that a volume can have.
 pub(crate) fn volume_sources() -> impl Iterator<Item = &'static str> {
     let sources = MESSAGES.iter().filter(|message| &*message.name == "VolumeSource");
@@ -159,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn first_message_is_the_pod() {
-        assert_eq!(&*pod().name, "Pod");
+    fn first_messages_are_the_pod_and_the_namespace() {
+        assert_eq!([&*pod().name, &*namespace().name], ["Pod", "Namespace"]);
         assert_eq!(&*pod().by_number(3).unwrap().name, "status");
         assert!(pod().by_number(0).is_none() && pod().by_number(4).is_none());
     }

@@ -59,6 +59,13 @@ impl<'a> PodView<'a> {
         Ok(view)
     }
 
+    /// Reads the encoded ObjectMeta of any object.
+    pub(crate) fn parse_metadata(metadata: &'a [u8]) -> Result<Self, DecodeError> {
+        let mut view = Self::default();
+        view.read_metadata(metadata)?;
+        Ok(view)
+    }
+
     /// Finds only the encoded metadata, which is enough for annotations and the creation time. Checks
     /// nothing.
     pub(crate) fn of_metadata(pod: &'a [u8]) -> Self {

@@ -13,13 +13,13 @@ use super::go_types::LEAVES;
 use super::{Cardinality, FieldSchema, FieldType, MessageId, MessageSchema, RequiredField};
 use crate::wire::varint::{text_of, values_of};
 
-const POD: &str = "k8s.io.api.core.v1.Pod";
+const ROOTS: [&str; 2] = ["k8s.io.api.core.v1.Pod", "k8s.io.api.core.v1.Namespace"];
 
-/// The schemas of Pod and of every message in it, by [`MessageId`].
+/// The schemas of the [`ROOTS`] and of every message in them, by [`MessageId`].
 pub(super) fn read() -> Vec<MessageSchema> {
     let encoded = encoded_messages();
-    // Breadth-first search from Pod. The index of a message in `found` is its ID.
-    let mut found = vec![POD.to_owned()];
+    // Breadth-first search from the roots. The index of a message in `found` is its ID.
+    let mut found = Vec::from(ROOTS.map(str::to_owned));
     let mut messages = Vec::new();
     while let Some(name) = found.get(messages.len()) {
         let message = DescriptorProto::decode(encoded[name]).expect("the build wrote a descriptor set");
