@@ -7,10 +7,12 @@ use std::time::Duration;
 use imbl::OrdMap;
 use tokio::time::Instant;
 
-use super::object::ClusterObject;
+use super::object::{ClusterObject, ObjectKind};
 use super::saved::SavedObjects;
 use crate::apiserver::SLOW_RESPONSE;
-use crate::pod::{ClusterEpoch, Namespace, NamespaceUid, NodeName, PodUid, Revision, Snapshot};
+use crate::pod::{
+    ClusterEpoch, ClusterIdentity, ClusterSign, Namespace, NamespaceUid, NodeName, PodUid, Revision, Snapshot,
+};
 
 /// The size of the changes that are kept. An open watch that needs an older one expires.
 const MAX_HISTORY_BYTES: usize = 2 << 20;
@@ -45,6 +47,8 @@ pub(crate) struct CachedObjects {
     pub(super) last_list: Option<ReadStart>,
     /// The UID of the namespace `kube-system`.
     cluster: Option<NamespaceUid>,
+    /// The cluster of the last list. Its epochs are not those of the pods.
+    pub(crate) origin: ClusterIdentity,
     /// Counts the attempts that have ended as [`ObjectsState::Stale`]. Each ends the open watches.
     pub(crate) failures: u64,
     /// The history has all changes after this version.
@@ -134,11 +138,12 @@ impl ReadStart {
 impl CachedObjects {
     /// Takes the objects that an earlier process has saved, unless the API server was faster with a list or
     /// a denial. Call this after [`CachedObjects::start`].
-    pub(super) fn restore(&mut self, saved: SavedObjects) {
+    pub(super) fn restore(&mut self, kind: ObjectKind, saved: SavedObjects) {
         if self.node != saved.node || self.exist() || self.is_forbidden() {
             return;
         }
         self.cluster = cluster_uid(&saved.objects);
+        self.origin.learn(sign_of(kind, &saved.objects));
         self.objects = saved.objects;
         self.bytes = saved.bytes;
         self.version = saved.version;
@@ -197,6 +202,18 @@ impl CachedObjects {
     /// The object that is least likely to be deleted.
     pub(super) fn lasting_object(&self) -> Option<&Arc<ClusterObject>> {
         self.objects.get(SYSTEM_NAMESPACE).or_else(|| self.objects.values().next())
+    }
+
+    /// Records the cluster of a list that will replace the objects. Returns whether it may be another one.
+    pub(super) fn observe_list(&mut self, kind: ObjectKind, objects: &ObjectsByName) -> bool {
+        self.origin.observe([sign_of(kind, objects)])
+    }
+
+    /// Records the cluster's new sign, if the open watch has brought one.
+    pub(super) fn observe_event(&mut self, kind: ObjectKind, object: &Arc<ClusterObject>) {
+        if kind == ObjectKind::Node || &*object.name == SYSTEM_NAMESPACE {
+            self.origin.learn(kind.sign(Some(object)));
+        }
     }
 
     /// The UID of the cluster that these namespaces are from.
@@ -311,7 +328,15 @@ impl DeletedNamespace {
     }
 }
 
-pub(super) fn cluster_uid(namespaces: &ObjectsByName) -> Option<NamespaceUid> {
+/// What these objects say about their cluster.
+fn sign_of(kind: ObjectKind, objects: &ObjectsByName) -> ClusterSign {
+    kind.sign(match kind {
+        ObjectKind::Node => objects.values().next(),
+        ObjectKind::Namespace => objects.get(SYSTEM_NAMESPACE),
+    })
+}
+
+fn cluster_uid(namespaces: &ObjectsByName) -> Option<NamespaceUid> {
     namespaces.get(SYSTEM_NAMESPACE).map(|system| system.identity().0)
 }
 

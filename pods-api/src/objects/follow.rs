@@ -14,9 +14,7 @@ use futures_util::future::maybe_done;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::cached::{
-    CachedObjects, FollowProblem, ObjectsByName, ObjectsState, ReadStart, by_name, cluster_uid,
-};
+use super::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, ReadStart, by_name};
 use super::convert::convert;
 use super::object::ClusterObject;
 use super::{ObjectCache, ObjectKind};
@@ -24,7 +22,9 @@ use crate::apiserver::{
     ApiServerError, Collection, Event, Health, HealthMonitor, IMPERSONATION_ADVICE, Identity, Object,
     Reflector, Requests, Resource, ResourceVersion, RestartReason,
 };
-use crate::pod::{ArcCell, ClusterEpoch, ClusterFacts, PodFeed, Revision, Snapshot};
+use crate::pod::{
+    ArcCell, ClusterEpoch, ClusterFacts, ClusterIdentity, ClusterMatch, PodFeed, Revision, Snapshot,
+};
 use crate::util::memory::ListLimit;
 
 /// How long the first list waits for the saved objects. It is half of the time that a client waits.
@@ -84,7 +84,7 @@ impl ObjectCache {
     ) {
         // An API server that starts turns everyone away, so only a failure after a good health check counts.
         let mut was_ready = false;
-        let mut epoch = facts.borrow().epoch;
+        let mut epoch = facts.borrow().cluster.epoch();
         loop {
             let start = ReadStart::after(&pods.load(), Instant::now());
             let next = tokio::select! {
@@ -148,7 +148,8 @@ impl ObjectCache {
     ) -> Result<bool, ApiServerError> {
         let Some(known) = self.borrow().lasting_object().cloned() else { return Ok(false) };
         let (latest, version) = collection.latest(requests, &known.name).await?;
-        let is_same_cluster = latest.is_some_and(|latest| latest.uid() == known.uid());
+        let cluster = ClusterIdentity::of(self.kind.sign(Some(&known)));
+        let is_same_cluster = cluster.compare(&self.kind.sign(latest.as_ref())) == ClusterMatch::Same;
         let can_resume = is_same_cluster && version.0 >= self.version().0;
         if !can_resume {
             self.interrupt(OTHER_CLUSTER.to_owned());
@@ -231,12 +232,13 @@ impl ObjectCache {
             Event::Connected { .. } => {}
             Event::Listed(objects, version) => {
                 let objects = by_name(objects);
-                if cluster_uid(&objects).as_ref() == cached.cluster_uid() {
+                let is_other_cluster = cached.observe_list(self.kind, &objects);
+                if is_other_cluster {
+                    cached.forget_deleted();
+                } else {
                     let missing = cached.objects.values().filter(|old| !objects.contains_key(&old.name));
                     let missing = missing.cloned().collect();
                     keep_deleted(cached, missing);
-                } else {
-                    cached.forget_deleted();
                 }
                 cached.replace(objects, Revision(version.0));
                 cached.last_list = start;
@@ -246,7 +248,10 @@ impl ObjectCache {
                 }
             }
             Event::Watching => cached.state = ObjectsState::Current,
-            Event::Changed(object) => cached.change(object, false),
+            Event::Changed(object) => {
+                cached.observe_event(self.kind, &object);
+                cached.change(object, false);
+            }
             Event::Deleted(object) => {
                 keep_deleted(cached, vec![object.clone()]);
                 cached.change(object, true);
@@ -265,7 +270,9 @@ impl ObjectCache {
             cached.state = ObjectsState::Stale(problem);
             cached.failures += 1;
             if is_forbidden && cached.exist() {
-                cached.replace(ObjectsByName::new(), Revision::default());
+                let none = ObjectsByName::new();
+                cached.observe_list(self.kind, &none);
+                cached.replace(none, Revision::default());
                 self.mark_changed();
             }
         });
@@ -306,9 +313,10 @@ pub(super) fn collection(
     }
 }
 
-/// Returns when [`ClusterFacts::epoch`] differs from `known`, and stores it. It is cancel safe.
+/// Returns when the epoch of the source of pods differs from `known`, and stores it. It is cancel safe.
 async fn until_next_epoch(facts: &mut watch::Receiver<ClusterFacts>, known: &mut ClusterEpoch) {
-    let changed = facts.wait_for(|facts| facts.epoch != *known).await.map(|facts| facts.epoch).ok();
-    let Some(epoch) = changed else { return std::future::pending().await };
+    let changed = facts.wait_for(|facts| facts.cluster.epoch() != *known);
+    let epoch = changed.await.map(|facts| facts.cluster.epoch()).ok();
+    let Some(epoch) = epoch else { return std::future::pending().await };
     *known = epoch;
 }

@@ -163,7 +163,7 @@ impl ObjectCache {
         let saved =
             file.access(Blocking::Other, move |directory, name| SavedObjects::load(directory, name, budget));
         if let Some(saved) = saved.await {
-            self.cached.send_modify(|cached| cached.restore(saved));
+            self.cached.send_modify(|cached| cached.restore(self.kind, saved));
         }
     }
 

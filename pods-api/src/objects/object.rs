@@ -1,13 +1,14 @@
 //! A Node or a namespace. No I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use pods_api_proto::podsapi::v1::ObjectMetadata;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
-use crate::pod::{NamespaceUid, Revision, Selector};
+use crate::pod::{ClusterSign, NamespaceUid, Revision, Selector};
 use crate::wire::{json_text, parse_rfc3339};
 
 /// What an object takes beside its texts: its struct, its entry in the map, and the headers of its allocations.
@@ -55,6 +56,14 @@ impl ObjectKind {
         match self {
             Self::Node => "nodes",
             Self::Namespace => "namespaces",
+        }
+    }
+
+    /// What an object of this kind, or its absence, says about the cluster.
+    pub(super) fn sign(self, object: Option<&Arc<ClusterObject>>) -> ClusterSign {
+        match self {
+            Self::Node => ClusterSign::Node(object.map(|node| node.uid().into())),
+            Self::Namespace => ClusterSign::Namespace(object.map(|namespace| namespace.uid().into())),
         }
     }
 }

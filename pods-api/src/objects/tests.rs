@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::apiserver::{ApiServerError, Event, Identity, Reflector, Resource};
+use crate::pod::ClusterSign;
 use crate::pod::testing::{PodSketch, snapshot_of};
 use crate::testing::api_server::{SECOND, client, connect_with, connector, fake_api_server};
 use crate::util::memory::{MemoryLimit, RESERVED_BYTES};
@@ -57,6 +58,14 @@ impl Fixture {
 
     async fn until_current(&self, kind: ObjectKind) {
         self.until(kind, |cached| cached.state == ObjectsState::Current).await;
+    }
+
+    /// Acts as the source of pods after a change of the CA.
+    fn find_other_authorities(&self) {
+        self.facts.send_modify(|facts| {
+            facts.cluster.learn(ClusterSign::Authorities(1));
+            facts.cluster.observe([ClusterSign::Authorities(2)]);
+        });
     }
 
     fn namespaces(&self) -> Ref<'_, CachedObjects> {
@@ -230,7 +239,7 @@ async fn watch_resumes_without_a_list_in_the_same_cluster() {
             .await;
     }
     // The certificate authority is renewed.
-    fixture.facts.send_modify(|facts| facts.epoch.0 += 1);
+    fixture.find_other_authorities();
     sleep(10 * SECOND).await;
     assert_eq!(fixture.namespaces().state, ObjectsState::Current);
     assert_eq!(
@@ -258,7 +267,7 @@ async fn objects_of_the_former_cluster_are_never_current() {
             });
             *lock(&fixture.server) = new.clone();
             if does_former_run {
-                fixture.facts.send_modify(|facts| facts.epoch.0 += 1);
+                fixture.find_other_authorities();
             } else {
                 former.set_unreachable(true);
             }

@@ -3,7 +3,7 @@
 use imbl::OrdSet;
 use tokio::sync::watch;
 
-use super::{ClusterEpoch, Namespace, NodeUid};
+use super::{ClusterEpoch, ClusterIdentity, ClusterMatch, ClusterSign, Namespace, NodeUid};
 
 /// The Node, the namespaces, and the state of the source. The thread `apiserver` sends this on a watch
 /// channel, and the thread `http` reads it.
@@ -11,10 +11,8 @@ use super::{ClusterEpoch, Namespace, NodeUid};
 pub(crate) struct ClusterFacts {
     /// `None` until the source has read the Node. After `kubeadm reset`, it changes with the cluster.
     pub(crate) node_uid: Option<NodeUid>,
-    /// It rises when the source finds another CA or another Node, so that the cluster may be another one.
-    pub(crate) epoch: ClusterEpoch,
-    /// The checksum of the CA certificates of the source's last connection.
-    pub(crate) authorities: Option<u32>,
+    /// The cluster of the source's last connection.
+    pub(crate) cluster: ClusterIdentity,
     /// The namespaces in which the API server has pods of this node, mirrors included. `None` before the
     /// first list.
     pub(crate) namespaces: Option<OrdSet<Namespace>>,
@@ -29,9 +27,17 @@ pub(crate) struct ClusterFacts {
 }
 
 impl ClusterFacts {
-    /// Waits until the source has read another Node than `known`, and returns its UID. It is cancel safe.
-    pub(crate) async fn other_node(facts: &mut watch::Receiver<Self>, known: Option<&NodeUid>) -> NodeUid {
-        let changed = facts.wait_for(|facts| facts.node_uid.is_some() && facts.node_uid.as_ref() != known);
+    /// The epoch of the watch of pods, if it is open at the cluster that has this checksum of CA certificates.
+    pub(crate) fn watched_epoch(&self, authorities: u32) -> Option<ClusterEpoch> {
+        let is_same = self.cluster.compare(&ClusterSign::Authorities(authorities)) == ClusterMatch::Same;
+        (self.feed.is_watching() && is_same).then_some(self.cluster.epoch())
+    }
+
+    /// Waits until the source has read a Node that `known` lacks, and returns its UID. It is cancel safe.
+    pub(crate) async fn other_node(facts: &mut watch::Receiver<Self>, known: &ClusterIdentity) -> NodeUid {
+        let is_new =
+            |uid: &NodeUid| known.compare(&ClusterSign::Node(Some(uid.clone()))) != ClusterMatch::Same;
+        let changed = facts.wait_for(|facts| facts.node_uid.as_ref().is_some_and(is_new));
         let new = changed.await.ok().and_then(|facts| facts.node_uid.clone());
         let Some(new) = new else { return std::future::pending().await };
         new

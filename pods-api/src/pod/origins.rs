@@ -9,13 +9,9 @@ use std::collections::HashSet;
 
 use imbl::OrdSet;
 
+use super::cluster_identity::ClusterEpoch;
 use super::id::PodUid;
 use super::update::SourcePod;
-
-/// Numbers the clusters that the source of pods has found, from 0. A new CA or a new Node object begins a new
-/// epoch, although the cluster may be the same.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ClusterEpoch(pub(crate) u64);
 
 /// The origin of the pods of one snapshot.
 #[derive(Debug, Clone, Default)]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::cluster_identity::ClusterEpoch;
 use super::id::{Namespace, PodName, PodUid};
-use super::origins::ClusterEpoch;
 use super::reported::status_of;
 use super::runtime_state::RuntimeState;
 use crate::wire::{PodEdit, canonical_pod};

@@ -30,7 +30,7 @@ use super::log::{Log, LogReader};
 use super::wakers::Wakers;
 use crate::objects::pod_namespaces::{PodSources, VerdictWriter, Verdicts};
 use crate::objects::{CachedObjects, ClusterObject, ClusterObjects, ObjectCache, ObjectKind};
-use crate::pod::{ArcCell, ChangeKind, NodeName, PodChange, PodUid, Snapshot};
+use crate::pod::{ArcCell, ChangeKind, ClusterEpoch, NodeName, PodChange, PodUid, Snapshot};
 use crate::util::lock;
 
 /// For how long a kind still counts as wanted after its last watch has ended. That is enough to run `doctor`,
@@ -52,9 +52,9 @@ pub(crate) struct MetadataHub {
     has_logged_pods: Notify,
     /// The pods that have got another verdict. The control thread appends, after it has published them.
     decided: Log<PodUid>,
-    /// The last state of the Node, also after its deletion, with the cache's count of lists at that time.
+    /// The last state of the Node, also after its deletion, with the epoch of the cache at that time.
     /// The control thread and the workers lock it, after they have borrowed the cached Node.
-    last_node: Mutex<Option<(Arc<ClusterObject>, u64)>>,
+    last_node: Mutex<Option<(Arc<ClusterObject>, ClusterEpoch)>>,
     /// The number of open watches of each kind. A watch counts itself before it loads the pods, and the store
     /// reads the count after it has published them. Both use `SeqCst`, so that one of them sees the other.
     open: [AtomicUsize; ObjectKind::ALL.len()],
@@ -156,10 +156,10 @@ impl MetadataHub {
     fn last_node(&self, cached: &CachedObjects) -> Option<Arc<ClusterObject>> {
         let mut last = lock(&self.last_node);
         if let Some(node) = cached.objects.values().next() {
-            *last = Some((node.clone(), cached.lists));
+            *last = Some((node.clone(), cached.origin.epoch()));
         }
         // Only an event proves a deletion. A list without the Node can be that of another cluster.
-        last.take_if(|(_, lists)| *lists != cached.lists);
+        last.take_if(|(_, epoch)| *epoch != cached.origin.epoch());
         last.as_ref().map(|(node, _)| node.clone())
     }
 

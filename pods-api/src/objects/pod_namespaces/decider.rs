@@ -14,7 +14,10 @@ use super::saved::SavedVerdicts;
 use super::schedule::ReadSchedule;
 use super::verdicts::{ProvenNamespace, Verdict, Verdicts, list_of};
 use crate::objects::{CachedObjects, ClusterObject, ObjectsState, ReadStart};
-use crate::pod::{ClusterEpoch, Namespace, NamespaceUid, PodUid, Record, Revision, Snapshot};
+use crate::pod::{
+    ClusterEpoch, ClusterIdentity, ClusterMatch, ClusterSign, Namespace, NamespaceUid, PodUid, Record,
+    Revision, Snapshot,
+};
 use crate::wire::{PodView, format_rfc3339};
 
 #[derive(Debug, Default)]
@@ -35,8 +38,8 @@ pub(crate) struct Decider {
     /// The epochs of the pods and of the open watch at the last update.
     epochs: (Option<ClusterEpoch>, Option<ClusterEpoch>),
     is_cache_current: bool,
-    /// The UID of the cluster that the pods of an epoch are of.
-    pods_cluster: Option<(ClusterEpoch, Option<NamespaceUid>)>,
+    /// The cluster that the pods are of.
+    pods_cluster: ClusterIdentity,
 }
 
 /// What the other parts of the server know at one moment.
@@ -383,13 +386,17 @@ impl Decider {
     /// change. The first answer of an epoch names its cluster, if the watch of pods is open there.
     fn is_cluster_of_pods(&mut self, cluster: Option<&NamespaceUid>, evidence: Evidence<'_>) -> bool {
         let Some(epoch) = evidence.pods.origins.epoch() else { return false };
-        match &self.pods_cluster {
-            Some((known_epoch, known)) if *known_epoch == epoch => known.as_ref() == cluster,
-            _ if evidence.watched == Some(epoch) => {
-                self.pods_cluster = Some((epoch, cluster.cloned()));
+        if self.pods_cluster.epoch() != epoch {
+            self.pods_cluster = ClusterIdentity::in_epoch(epoch);
+        }
+        let sign = ClusterSign::Namespace(cluster.cloned());
+        match self.pods_cluster.compare(&sign) {
+            ClusterMatch::Same => true,
+            ClusterMatch::Unknown if evidence.watched == Some(epoch) => {
+                self.pods_cluster.learn(sign);
                 true
             }
-            _ => false,
+            ClusterMatch::Unknown | ClusterMatch::Other => false,
         }
     }
 }

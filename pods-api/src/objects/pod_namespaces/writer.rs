@@ -101,8 +101,7 @@ impl<'a> VerdictWriter<'a> {
         let shared = &self.objects.pod_namespaces;
         let now = Instant::now();
         let facts = self.sources.facts.borrow_and_update();
-        let is_at_same_cluster = facts.authorities == Some(*self.sources.authorities.load_full());
-        let watched = (facts.feed.is_watching() && is_at_same_cluster).then_some(facts.epoch);
+        let watched = facts.watched_epoch(*self.sources.authorities.load_full());
         let feed = (facts.feed, facts.attempts);
         drop(facts);
         if feed != self.feed && feed.0 == PodFeed::Current {

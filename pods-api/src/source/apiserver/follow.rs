@@ -2,7 +2,6 @@
 //! current.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,14 +12,14 @@ use kube_client::Client;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::api_pod::{ApiPod, pods_of_node};
-use super::node::{self, NodeAnswer, NodeFacts};
+use super::node::{self, NodeAnswer};
+use super::own_node::OwnNode;
 use super::sent::SentApiPods;
 use super::{ApiServerConfig, ApiServerReport};
 use crate::apiserver::{
     ApiServerError, Availability, Connect, Event, Health, Reflector, Requests, ResourceVersion,
     RestartReason, SLOW_RESPONSE,
 };
-use crate::pod::outage::NodeReadiness;
 use crate::pod::{ArcCell, PodFeed, SourceId, Update};
 use crate::state::SavedPods;
 
@@ -37,33 +36,9 @@ struct PodSource<S> {
     status: Arc<ArcCell<ApiServerReport>>,
     report: ApiServerReport,
     sent: SentApiPods,
-    /// The addresses of the node that were sent last.
-    addresses: Vec<IpAddr>,
-    /// Whether the last request for the Node has returned it.
-    has_node: bool,
-    /// The cluster of the last connection. Resource versions belong to one cluster, so a change of it
-    /// causes a list.
-    cluster: ClusterIdentity,
+    node: OwnNode,
     /// The health checks after the denials since the last watch.
     availability: Availability,
-}
-
-/// The values that identify a cluster. A field is `None` until it is known.
-#[derive(Default)]
-struct ClusterIdentity {
-    /// The checksum of the CA certificates.
-    authorities: Option<u32>,
-    /// The UID of the Node. It is empty if the cluster lacks the Node.
-    node_uid: Option<String>,
-}
-
-impl ClusterIdentity {
-    /// Whether a field that `old` knew has changed.
-    fn differs_from(&self, old: &Self) -> bool {
-        let has_other_authorities = old.authorities.is_some() && old.authorities != self.authorities;
-        let has_other_node = old.node_uid.is_some() && old.node_uid != self.node_uid;
-        has_other_authorities || has_other_node
-    }
 }
 
 /// Returns the report of a source, and the future that runs it. See [`spawn`](super::spawn).
@@ -83,9 +58,7 @@ pub(crate) fn follow(
         status: status.clone(),
         report,
         sent: SentApiPods::default(),
-        addresses: Vec::new(),
-        has_node: false,
-        cluster: ClusterIdentity::default(),
+        node: OwnNode::default(),
         availability: Availability::default(),
     };
     source.send_feed(PodFeed::Connecting);
@@ -142,7 +115,7 @@ impl<S: FnMut(Update)> PodSource<S> {
             // A new cluster answers before the kubelet has registered its Node. The first pods come after
             // that, so a new pod is the time to ask for a missing Node again.
             let has_new_pod = is_watching && self.sent.len() > count_before;
-            let may_find_node = has_new_pod && !self.has_node;
+            let may_find_node = has_new_pod && !self.node.is_found;
             if may_find_node && let Some(api) = &connection {
                 let is_other_cluster = self.read_node(api).await?;
                 if is_other_cluster {
@@ -174,7 +147,7 @@ impl<S: FnMut(Update)> PodSource<S> {
                     self.report_database(works?);
                     next_ping.set(ping(api));
                 }
-                Some(answer) = node_retries.next(), if !self.has_node => {
+                Some(answer) = node_retries.next(), if !self.node.is_found => {
                     let outcome = self.apply_node_answer(answer);
                     self.publish_report();
                     match outcome {
@@ -296,72 +269,7 @@ impl<S: FnMut(Update)> PodSource<S> {
     /// Applies the answer to a request for the Node. Returns whether the cluster may be another one than
     /// before.
     fn apply_node_answer(&mut self, answer: NodeAnswer) -> Result<bool, ApiServerError> {
-        self.report.restriction = None;
-        self.has_node = false;
-        // Pods were listed for this name before, so an empty list would not mean that it is wrong.
-        let is_name_known = self.report.is_synced() || self.config.saved_pods.is_some();
-
-        if let Some(link) = &self.config.node_readiness {
-            let readiness = answer.as_ref().map_or(NodeReadiness::Unread, |node| node.readiness);
-            link.send(readiness);
-        }
-
-        // The last UID stays if the answer says nothing about the Node.
-        let mut node_uid = self.cluster.node_uid.clone();
-        match answer {
-            Ok(node) => {
-                node_uid = node.uid.as_ref().map(ToString::to_string);
-                self.apply_node(node);
-            }
-            Err(ApiServerError::Forbidden { action, .. }) => {
-                self.report.restriction =
-                    Some(format!("not allowed to {action}, so the node's addresses are unknown"));
-            }
-            // The node existed before, so it was deleted. The list shows which of its pods remain.
-            Err(ApiServerError::UnknownNode { .. } | ApiServerError::UnregisteredNode(_))
-                if is_name_known =>
-            {
-                node_uid = Some(String::new());
-                let name = &self.config.node_name;
-                self.report.restriction = Some(format!("the cluster no longer has the node {name}"));
-            }
-            // The pods do not depend on the addresses, so go on, unless the API server asks for a pause.
-            Err(error @ (ApiServerError::Refused { .. } | ApiServerError::Malformed(_)))
-                if is_name_known && error.retry_after().is_none() =>
-            {
-                tracing::debug!(%error, "cannot get the node's addresses");
-            }
-            Err(error) => return Err(error),
-        }
-        Ok(self.record_cluster(node_uid))
-    }
-
-    /// Publishes the UID of the Node, and sends the store its addresses if they have changed.
-    fn apply_node(&mut self, node: NodeFacts) {
-        let NodeFacts { uid, addresses, .. } = node;
-        self.has_node = true;
-        self.config.facts.send_modify(|facts| facts.node_uid = uid);
-        if addresses != self.addresses {
-            self.addresses.clone_from(&addresses);
-            (self.sink)(Update::NodeAddresses(addresses));
-        }
-    }
-
-    /// Records the cluster of this connection. Returns whether it may be another one than before.
-    fn record_cluster(&mut self, node_uid: Option<String>) -> bool {
-        let cluster = ClusterIdentity { authorities: Some(*self.config.authorities.load_full()), node_uid };
-        let is_other_cluster = cluster.differs_from(&self.cluster);
-        self.config.facts.send_modify(|facts| {
-            facts.authorities = cluster.authorities;
-            facts.epoch.0 += u64::from(is_other_cluster);
-        });
-        self.cluster = cluster;
-        if is_other_cluster {
-            tracing::info!("the CA or the Node has changed, so this may be another cluster; listing again");
-            let epoch = self.config.facts.borrow().epoch;
-            (self.sink)(Update::OtherCluster(epoch));
-        }
-        is_other_cluster
+        self.node.apply(answer, &self.config, &mut self.report, &mut self.sink)
     }
 
     /// Reports that the watch is open. Returns the update for the store, unless the source was connected and

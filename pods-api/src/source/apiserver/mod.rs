@@ -12,6 +12,7 @@ mod config;
 mod follow;
 mod node;
 mod node_readiness;
+mod own_node;
 mod response;
 mod sent;
 mod status;

@@ -26,7 +26,7 @@ use super::token::{ServiceAccountToken, TokenError, digest_of};
 use super::untimely::{Clocks, UntimelyTokens};
 use crate::apiserver::HealthMonitor;
 use crate::apiserver::clock::cluster_time;
-use crate::pod::{ClusterFacts, NodeUid};
+use crate::pod::{ClusterFacts, ClusterIdentity, ClusterMatch, ClusterSign, NodeUid};
 use crate::state::{BackgroundFile, load_file, replace_file};
 
 /// The files in the state directory.
@@ -239,11 +239,13 @@ impl Authenticator {
     /// the last server ran. After `kubeadm reset`, that belongs to another cluster. Never returns.
     pub(crate) async fn follow_cluster(&self, mut facts: watch::Receiver<ClusterFacts>) {
         let file = BackgroundFile::new(&self.state_directory, NODE);
-        let mut known = self.saved_node(&file);
+        let saved = self.saved_node(&file).map(|uid| ClusterSign::Node(Some(uid)));
+        let mut known = saved.map(ClusterIdentity::of).unwrap_or_default();
         loop {
-            let uid = ClusterFacts::other_node(&mut facts, known.as_ref()).await;
+            let uid = ClusterFacts::other_node(&mut facts, &known).await;
+            let node = ClusterSign::Node(Some(uid.clone()));
             // If no Node is known yet, its UID is only saved.
-            if known.is_some() {
+            if known.compare(&node) == ClusterMatch::Other {
                 let Some(keys) = self.keys_of_new_cluster().await else {
                     // Without an answer, the old keys and tokens are all that agents have.
                     sleep(KEYS_INTERVAL).await;
@@ -253,7 +255,7 @@ impl Authenticator {
                 self.accepted.clear();
             }
             file.save(&uid.as_str());
-            known = Some(uid);
+            known.learn(node);
         }
     }
 

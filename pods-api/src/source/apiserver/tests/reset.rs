@@ -29,7 +29,7 @@ async fn another_node_or_another_ca_causes_a_list() {
         }
         sleep(5 * SECOND).await;
         assert_eq!(fixture.store().pods.keys().collect::<Vec<_>>(), ["early"]);
-        assert_eq!((fixture.report().lists, fixture.facts.borrow().epoch.0), (2, 1));
+        assert_eq!((fixture.report().lists, fixture.facts.borrow().cluster.epoch().0), (2, 1));
     }
 }
 

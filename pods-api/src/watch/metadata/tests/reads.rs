@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::pods::{pod, told};
 use super::*;
 use crate::apiserver::HealthMonitor;
+use crate::pod::{ClusterIdentity, ClusterSign};
 use crate::testing::api_server::{SECOND, client, connect_with, connector, fake_api_server};
 use crate::util::memory::ListLimit;
 
@@ -37,7 +38,10 @@ impl Running {
             connect_with(move || client(&with_token, "own")),
             connect_with(move || connector(&anonymous)),
         ));
-        let facts = watch::Sender::new(ClusterFacts { authorities: Some(0), ..ClusterFacts::default() });
+        let facts = watch::Sender::new(ClusterFacts {
+            cluster: ClusterIdentity::of(ClusterSign::Authorities(0)),
+            ..ClusterFacts::default()
+        });
         let sources = PodSources {
             pods: server.snapshots.clone(),
             facts: facts.subscribe(),
