@@ -91,11 +91,6 @@ impl RestartReason {
         Self::TooLarge,
     ];
 
-    /// Whether the API server works, so that an agent with its own credentials and client would do better.
-    pub(crate) fn is_own_fault(self) -> bool {
-        matches!(self, Self::Denied | Self::Malformed | Self::TooLarge)
-    }
-
     /// The name in metrics.
     pub(crate) fn as_str(self) -> &'static str {
         match self {

@@ -1,8 +1,8 @@
 //! Talks to the API server with the credentials of pods-api.
 //!
 //! [`credentials`] creates the one client of the process, and [`Requests`] sends its requests. [`Reflector`]
-//! lists and watches a collection. [`Verdict`] and [`Health`] classify the answers, and [`HealthMonitor`]
-//! knows the current health.
+//! lists and watches a collection. [`Verdict`] and [`Health`] classify the answers, [`Failure`] says what
+//! the end of an attempt means, and [`HealthMonitor`] knows the current health.
 
 pub(crate) mod clock;
 mod collection;
@@ -10,6 +10,7 @@ pub(crate) mod credentials;
 pub(crate) mod dns;
 mod error;
 mod event_splitter;
+mod failure;
 mod health;
 mod identity;
 mod monitor;
@@ -22,6 +23,7 @@ mod retry;
 pub(crate) use collection::{Collection, Object, Resource};
 pub(crate) use error::{ApiServerError, ConnectError, RestartReason};
 pub use event_splitter::EventSplitter;
+pub(crate) use failure::{Failure, FailureClassifier};
 pub(crate) use health::{Availability, Health, Verdict, retry_after};
 pub(crate) use identity::{IMPERSONATION_ADVICE, Identity};
 pub(crate) use monitor::{HealthMonitor, SLOW_RESPONSE};

@@ -19,8 +19,8 @@ use super::convert::convert;
 use super::object::ClusterObject;
 use super::{ObjectCache, ObjectKind};
 use crate::apiserver::{
-    ApiServerError, Collection, Event, Health, HealthMonitor, IMPERSONATION_ADVICE, Identity, Object,
-    Reflector, Requests, Resource, ResourceVersion, RestartReason,
+    ApiServerError, Collection, Event, Failure, FailureClassifier, Health, HealthMonitor,
+    IMPERSONATION_ADVICE, Identity, Object, Reflector, Requests, Resource, ResourceVersion,
 };
 use crate::pod::{
     ArcCell, ClusterEpoch, ClusterFacts, ClusterIdentity, ClusterMatch, PodFeed, Revision, Snapshot,
@@ -82,8 +82,7 @@ impl ObjectCache {
         mut facts: watch::Receiver<ClusterFacts>,
         pods: &ArcCell<Snapshot>,
     ) {
-        // An API server that starts turns everyone away, so only a failure after a good health check counts.
-        let mut was_ready = false;
+        let mut failures = FailureClassifier::default();
         let mut epoch = facts.borrow().cluster.epoch();
         loop {
             let start = ReadStart::after(&pods.load(), Instant::now());
@@ -100,8 +99,7 @@ impl ObjectCache {
             let error = match next {
                 Ok(event) => {
                     if matches!(event, Event::Watching) {
-                        // The next failure needs a new health check.
-                        was_ready = false;
+                        failures.reset();
                     }
                     let start = ReadStart { is_consistent: reflector.is_list_consistent, ..start };
                     self.apply_after(Some(start), event, &pods.load());
@@ -111,17 +109,21 @@ impl ObjectCache {
             };
 
             reflector.retry(&error);
-            let reason = error.reason();
-            let is_routine = matches!(reason, RestartReason::Closed | RestartReason::Silent);
-            if reason.is_own_fault() && was_ready {
-                let problem = self.problem_of(&error);
-                if problem.is_forbidden && self.borrow().exist() {
-                    // `fail` drops the objects.
-                    reflector.list_from(ResourceVersion(self.version().0));
+            match failures.classify(&error, self.check_health(&error, api_server)).await {
+                Failure::Ended | Failure::Unconfirmed(Health::Ready) => {}
+                Failure::Expired | Failure::Unconfirmed(_) => self.interrupt(error.describe_unconfirmed()),
+                Failure::Outage => {
+                    self.interrupt(error.to_string());
+                    api_server.suspect();
                 }
-                self.fail(problem);
-            } else if !is_routine {
-                was_ready = self.investigate(&error, api_server).await;
+                Failure::OwnFault => {
+                    let problem = self.problem_of(&error);
+                    if problem.is_forbidden && self.borrow().exist() {
+                        // `fail` drops the objects.
+                        reflector.list_from(ResourceVersion(self.version().0));
+                    }
+                    self.fail(problem);
+                }
             }
         }
     }
@@ -157,19 +159,15 @@ impl ObjectCache {
         Ok(can_resume)
     }
 
-    /// Records an error that may not last. Returns whether it is this server's fault if it happens again.
-    async fn investigate(&self, error: &ApiServerError, api_server: &HealthMonitor) -> bool {
+    /// Records an error that may be this server's fault, and waits for a health check.
+    async fn check_health(&self, error: &ApiServerError, api_server: &HealthMonitor) -> Health {
         // Clients that wait for the first list can also wait for the attempt that confirms a denial.
         let can_wait = matches!(error, ApiServerError::Forbidden { .. }) && !self.borrow().exist();
         if !can_wait {
             self.interrupt(error.describe_unconfirmed());
         }
         api_server.suspect();
-        let is_suspect = error.reason().is_own_fault() && api_server.check().await == Health::Ready;
-        if can_wait && !is_suspect {
-            self.interrupt(error.describe_unconfirmed());
-        }
-        is_suspect
+        api_server.check().await
     }
 
     fn interrupt(&self, reason: String) {

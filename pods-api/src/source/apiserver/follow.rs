@@ -1,5 +1,6 @@
-//! The loop of the `apiserver` thread: sends the store what the [`Reflector`] returns, and keeps the report
-//! current.
+//! The loop of the `apiserver` thread: sends the store what the [`Reflector`] returns.
+//!
+//! `own_node` finds out when the cluster may be another one, and `health` judges the attempts.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -9,36 +10,28 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use kube_client::Client;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::api_pod::{ApiPod, pods_of_node};
+use super::health::{EndedAttempt, SourceHealth, ping};
 use super::node::{self, NodeAnswer};
 use super::own_node::OwnNode;
 use super::sent::SentApiPods;
 use super::{ApiServerConfig, ApiServerReport};
-use crate::apiserver::{
-    ApiServerError, Availability, Connect, Event, Health, Reflector, Requests, ResourceVersion,
-    RestartReason, SLOW_RESPONSE,
-};
-use crate::pod::{ArcCell, PodFeed, SourceId, Update};
+use crate::apiserver::{ApiServerError, Connect, Event, Reflector, Requests, ResourceVersion};
+use crate::pod::{ArcCell, Update};
 use crate::state::SavedPods;
 
 /// How long the source waits for the first list before it sends the saved pods.
 const FIRST_LIST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a watch may be silent before the source asks whether the API server works.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-
 struct PodSource<S> {
     config: ApiServerConfig,
     started: Instant,
     sink: S,
-    status: Arc<ArcCell<ApiServerReport>>,
-    report: ApiServerReport,
     sent: SentApiPods,
     node: OwnNode,
-    /// The health checks after the denials since the last watch.
-    availability: Availability,
+    health: SourceHealth,
 }
 
 /// Returns the report of a source, and the future that runs it. See [`spawn`](super::spawn).
@@ -49,26 +42,17 @@ pub(crate) fn follow(
 ) -> (Arc<ArcCell<ApiServerReport>>, impl Future<Output = ()> + Send) {
     let mut reflector = Reflector::new(connect.clone(), pods_of_node(&config));
     let started = Instant::now();
-    let report = ApiServerReport::new(config.identity.clone(), started.into());
-    let status = Arc::new(ArcCell::new(report.clone()));
-    let mut source = PodSource {
-        config,
-        started,
-        sink,
-        status: status.clone(),
-        report,
-        sent: SentApiPods::default(),
-        node: OwnNode::default(),
-        availability: Availability::default(),
-    };
-    source.send_feed(PodFeed::Connecting);
+    let health = SourceHealth::new(&config, started);
+    let status = health.status.clone();
+    let mut source =
+        PodSource { config, started, sink, sent: SentApiPods::default(), node: OwnNode::default(), health };
 
     let run = async move {
         loop {
             let Err(error) = source.attempt(&mut reflector).await;
             let next_attempt = reflector.retry(&error);
-            let problem = source.describe(&error, &connect).await;
-            source.end(&error, problem, next_attempt);
+            let attempt = source.health.judge(&error, &connect).await;
+            source.end(attempt, next_attempt);
         }
     };
     (status, run)
@@ -127,7 +111,7 @@ impl<S: FnMut(Update)> PodSource<S> {
     }
 
     /// Waits for the next event of the open watch. Meanwhile drives the polls of the Node, and asks whether
-    /// the API server works each time that the watch has been silent for [`PING_INTERVAL`].
+    /// the API server works each time that the watch has been silent for a while.
     ///
     /// While the source lacks the Node, it also asks for that again. Returns `None` if the answer shows that
     /// this may be another cluster.
@@ -183,7 +167,7 @@ impl<S: FnMut(Update)> PodSource<S> {
         let version = event.version();
         let update = match event {
             Event::Listed(pods, _) => Some(self.apply_list(pods)),
-            Event::Watching => self.report_connected(),
+            Event::Watching => self.health.record_watch(self.sent.len()),
             Event::Changed(pod) => self.sent.change(&pod),
             Event::Deleted(pod) => self.sent.delete(&pod),
             Event::Connected { .. } | Event::Bookmark(_) => None,
@@ -202,17 +186,17 @@ impl<S: FnMut(Update)> PodSource<S> {
         }
 
         if self.sent.len() > 0 {
-            self.report.has_had_pods = true;
+            self.health.report.has_had_pods = true;
         }
-        self.report.last_response = Some(Instant::now().into());
+        self.health.report.last_response = Some(Instant::now().into());
         self.publish_report();
     }
 
     /// Replaces all pods, also the saved ones, with those of a list. Returns the update for the store.
     fn apply_list(&mut self, pods: Vec<ApiPod>) -> Update {
-        self.report.lists += 1;
+        self.health.report.lists += 1;
         self.config.saved_pods = None;
-        self.report.saved_at = None;
+        self.health.report.saved_at = None;
         self.sent.replace(pods)
     }
 
@@ -246,12 +230,10 @@ impl<S: FnMut(Update)> PodSource<S> {
             saved_seconds_ago = saved_at.elapsed().unwrap_or_default().as_secs(),
             "serving saved pods until the API server lists them: {problem}"
         );
-        self.report.saved_at = Some(saved_at);
-        self.report.problem = Some(problem);
 
         // The failure is sent before the saved pods make the store ready, so that the server does not take
         // the port from the standby.
-        self.send_feed(PodFeed::Failed);
+        self.health.record_saved_pods(saved_at, problem);
         let update = self.sent.restore(pods);
         (self.sink)(update);
         self.publish_report();
@@ -269,105 +251,28 @@ impl<S: FnMut(Update)> PodSource<S> {
     /// Applies the answer to a request for the Node. Returns whether the cluster may be another one than
     /// before.
     fn apply_node_answer(&mut self, answer: NodeAnswer) -> Result<bool, ApiServerError> {
-        self.node.apply(answer, &self.config, &mut self.report, &mut self.sink)
-    }
-
-    /// Reports that the watch is open. Returns the update for the store, unless the source was connected and
-    /// has only reopened its watch.
-    fn report_connected(&mut self) -> Option<Update> {
-        self.report.watches += 1;
-        self.availability = Availability::default();
-        if self.report.is_connected {
-            self.send_feed(if self.report.problem.is_none() { PodFeed::Current } else { PodFeed::Stalled });
-            return None;
-        }
-
-        self.report.is_connected = true;
-        self.report.since = Instant::now().into();
-        self.report.problem = None;
-        self.report.is_list_refused = false;
-        self.report.is_forbidden = false;
-        tracing::info!(pods = self.sent.len(), "connected to the API server");
-        self.send_feed(PodFeed::Current);
-        Some(Update::Connected(SourceId::ApiServer))
-    }
-
-    /// Describes why an attempt has ended. Advises no permission while the API server says that it starts.
-    async fn describe(&mut self, error: &ApiServerError, connect: &Connect<Client>) -> String {
-        if !matches!(error, ApiServerError::Forbidden { .. }) {
-            return error.to_string();
-        }
-        let check = async { Requests::connect(connect).await.ok()?.check_health().await };
-        let check = timeout(SLOW_RESPONSE, check).await.unwrap_or_default();
-        self.availability.record(check, Instant::now());
-        if self.availability.health == Health::Starting {
-            error.describe_unconfirmed()
-        } else {
-            error.to_string()
-        }
+        self.node.apply(answer, &self.config, &mut self.health.report, &mut self.sink)
     }
 
     /// Reports why an attempt has ended. If no list has arrived yet, sends the saved pods.
-    fn end(&mut self, error: &ApiServerError, problem: String, next_attempt: Instant) {
-        let reason = error.reason();
+    fn end(&mut self, attempt: EndedAttempt, next_attempt: Instant) {
         // This comes before the saved pods, which make the store ready.
-        self.report.is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
-        if self.report.is_impersonation_refused() {
+        if self.health.report.is_impersonation_refused() {
             self.publish_report();
         }
-        self.use_saved_pods(problem.clone());
-        self.report.restarts[reason as usize] += 1;
-        self.report.next_attempt = Some(next_attempt.into());
-
-        // After these reasons, a new watch is enough. They are no outage, so the store is not notified.
-        let is_routine =
-            matches!(reason, RestartReason::Closed | RestartReason::Silent | RestartReason::Expired);
-        if is_routine {
-            tracing::debug!(reason = reason.as_str(), %error, "reconnecting to the API server");
-            self.send_feed(PodFeed::Connecting);
-        } else {
-            self.report_disconnected(problem, reason);
+        self.use_saved_pods(attempt.problem.clone());
+        if let Some(update) = self.health.record_end(attempt, next_attempt) {
+            (self.sink)(update);
         }
         self.publish_report();
-    }
-
-    /// Tells the store and the readers of the cluster's facts that an attempt has failed. Logs a new problem.
-    fn report_disconnected(&mut self, problem: String, reason: RestartReason) {
-        if self.report.is_connected {
-            self.report.is_connected = false;
-            self.report.since = Instant::now().into();
-        }
-        if self.report.problem.as_ref() != Some(&problem) {
-            let missing = if self.report.is_synced() { "changes" } else { "pods" };
-            tracing::warn!("no {missing} from the API server: {problem}");
-            self.report.problem = Some(problem);
-        }
-        self.report.is_list_refused = reason == RestartReason::TooLarge;
-        self.send_feed(if reason.is_own_fault() { PodFeed::Rejected } else { PodFeed::Failed });
-        (self.sink)(Update::Disconnected(SourceId::ApiServer));
     }
 
     /// Reports whether the API server can read its database while the watch is open.
     fn report_database(&mut self, works: bool) {
-        const BROKEN: &str = "its database, etcd, does not work, so it sends no changes";
-        let problem = if works { None } else { Some(BROKEN.to_owned()) };
-        if self.report.problem == problem {
-            return;
+        if let Some(update) = self.health.record_database(works) {
+            (self.sink)(update);
+            self.publish_report();
         }
-        self.report.problem = problem;
-
-        if works {
-            tracing::info!("the API server works again");
-            self.send_feed(PodFeed::Current);
-            (self.sink)(Update::Connected(SourceId::ApiServer));
-        } else {
-            tracing::warn!("a problem of the API server: {BROKEN}");
-            self.send_feed(PodFeed::Stalled);
-            // Without etcd, the open watch brings no reports of the kubelet. For the store, that is an
-            // outage.
-            (self.sink)(Update::Disconnected(SourceId::ApiServer));
-        }
-        self.publish_report();
     }
 
     /// Publishes the namespaces of the pods. Wakes the readers only if they have changed.
@@ -389,24 +294,7 @@ impl<S: FnMut(Update)> PodSource<S> {
         });
     }
 
-    fn send_feed(&self, feed: PodFeed) {
-        self.config.facts.send_modify(|facts| {
-            facts.feed = feed;
-            facts.attempts = self.report.restarts.iter().sum();
-            facts.has_only_saved_pods = self.report.saved_at.is_some();
-        });
-    }
-
     fn publish_report(&mut self) {
-        self.report.pods = self.sent.len();
-        self.status.store(Arc::new(self.report.clone()));
+        self.health.publish(self.sent.len());
     }
-}
-
-/// Waits, and then asks whether the API server can read its database.
-async fn ping(api: &Requests) -> Result<bool, ApiServerError> {
-    sleep(PING_INTERVAL).await;
-    // The client sends the second request on a new connection. If that reaches a healthy API server, the
-    // watch ends.
-    Ok(api.has_database().await? || api.has_database().await?)
 }

@@ -10,6 +10,7 @@
 mod api_pod;
 mod config;
 mod follow;
+mod health;
 mod node;
 mod node_readiness;
 mod own_node;
