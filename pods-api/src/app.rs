@@ -65,7 +65,8 @@ use telemetry::LogOutput;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
-use crate::config::{self, Config, ConfigError, EXIT_USAGE, ServeArgs, StandbyArgs};
+use crate::cli::EXIT_USAGE;
+use crate::config::{self, Config, ConfigError, ServeArgs, StandbyArgs};
 use crate::pod::NodeName;
 use crate::source::kernel;
 use crate::util::blocking::Blocking;

@@ -16,11 +16,6 @@ mod validate;
 pub(crate) use environment::unknown_variables;
 pub(crate) use error::ConfigError;
 pub use flags::ServeArgs;
-pub(crate) use flags::{
-    DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
-};
-pub(crate) use parse::socket_parser;
-pub(crate) use standby::DEFAULT_STANDBY_ADMIN;
 pub use standby::StandbyArgs;
 
 use std::collections::BTreeSet;
@@ -30,12 +25,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::access::{Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
+use crate::cgroup::path::CgroupRoot;
 use crate::net::transport::{ListenerConfig, SocketGroup, TransportMode};
 use crate::pod::{Snapshot, SourceId};
-use crate::source::kernel::{CgroupRoot, EbpfConfig};
-
-/// The exit code of the program for an invalid command line or configuration.
-pub const EXIT_USAGE: u8 = 64;
+use crate::source::kernel::EbpfConfig;
 
 /// The validated configuration of the server. All paths are absolute.
 #[derive(Debug, Clone)]

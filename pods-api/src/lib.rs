@@ -16,8 +16,8 @@
 //! |---|---|---|
 //! | 0 | `program` | Parses the command line |
 //! | 1 | `app` | Starts and stops the server, and reports its health, metrics and log |
-//! | 1 | `cli` | *Optional.* The commands that ask a server: `get`, `lookup`, `doctor` and others |
 //! | 2 | `config` | Turns flags into the configuration of the other modules |
+//! | 3 | `cli` | *Optional.* The commands that ask a server: `get`, `lookup`, `doctor` and others |
 //! | 3 | `proxy` | *Optional.* Serves moved agents, from the cache or from the API server |
 //! | 4 | `api` | The protocols for clients: gRPC, and the *optional* Kubernetes API |
 //! | 4 | `source` | Follows the API server, the kubelet, the manifests, the container runtime and the kernel |
@@ -26,6 +26,7 @@
 //! | 7 | `objects` | Caches the own Node and the namespaces, once a client asks for them |
 //! | 8 | `access` | Identifies callers, and has their rules, shares and rate limits |
 //! | 8 | `apiserver` | The client of the API server: its credentials, its health, and lists and watches |
+//! | 8 | `cgroup` | Finds the pod of a cgroup path, and the first process of a container |
 //! | 8 | `state` | Saves pods and the revision for the next start |
 //! | 9 | `columns` | *Optional.* The columns of `kubectl get pods` |
 //! | 9 | `pod` | The one writer: merges the sources, and publishes snapshots |
@@ -44,6 +45,8 @@ pub mod api;
 mod apiserver;
 #[doc(hidden)]
 pub mod app;
+#[doc(hidden)]
+pub mod cgroup;
 #[doc(hidden)]
 pub mod cli;
 mod columns;

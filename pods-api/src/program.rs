@@ -11,7 +11,8 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::app;
 use crate::cli;
-use crate::config::{EXIT_USAGE, ServeArgs, StandbyArgs};
+use crate::cli::EXIT_USAGE;
+use crate::config::{ServeArgs, StandbyArgs};
 use crate::util::commit::set_commit;
 
 const EXAMPLES: &str = "\

@@ -8,7 +8,8 @@ use super::entries::EntryReader;
 use super::fail;
 use crate::access::{Entries, lacks_peer_pidfd};
 use crate::app::privileges::may_set_group;
-use crate::config::{self, Config, ConfigError, EXIT_USAGE};
+use crate::cli::EXIT_USAGE;
+use crate::config::{self, Config, ConfigError};
 use crate::source::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
 
 /// Describes settings that do not work as they seem to, anywhere or with this kernel.

@@ -16,7 +16,7 @@ use tonic_types::StatusExt as _;
 use super::ServerAddress;
 use super::error::ClientError;
 use super::output::print_note;
-use crate::config::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
+use crate::util::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
 use crate::util::dial;
 
 /// The largest message that the client accepts. A server with enough memory sends a list of this size.

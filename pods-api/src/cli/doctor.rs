@@ -11,8 +11,8 @@ use super::compare::command::{ComparisonReport, compare};
 use super::error::ClientError;
 use super::output::ReportFormat;
 use super::status::{StatusAddress, ask_listener, parse_address};
-use crate::config::{DEFAULT_SOCKET, DEFAULT_STANDBY_ADMIN, KUBELET_SOCKET};
 use crate::service::{CheckState, ReadinessCheck, ServerStatus};
+use crate::util::defaults::{DEFAULT_SOCKET, DEFAULT_STANDBY_ADMIN, KUBELET_SOCKET};
 
 /// The arguments of `doctor`.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use tonic_types::StatusExt as _;
 use super::json_path::IndexError;
 use super::linux_namespace::LinuxNamespaceError;
 use super::selection::NamedPod;
-use crate::config::KUBELET_SOCKET;
+use crate::util::defaults::KUBELET_SOCKET;
 
 /// The start of the message with which pods-api refuses calls before it is ready.
 const NOT_READY: &str = "Kubelet is initializing: pods-api is ";

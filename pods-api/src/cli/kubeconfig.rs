@@ -10,8 +10,7 @@ use clap::Args;
 
 use super::error::ClientError;
 use super::output::print_note;
-use crate::api::kubernetes::ClientFiles;
-use crate::config::DEFAULT_STATE_DIRECTORY;
+use crate::util::defaults::{DEFAULT_STATE_DIRECTORY, KUBECONFIG};
 
 /// How long to wait for the server's address.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,7 +33,7 @@ pub struct PrintKubeconfig {
 
 impl PrintKubeconfig {
     pub(super) fn run(self) -> Result<(), ClientError> {
-        let path = ClientFiles::host_kubeconfig(&self.state_dir);
+        let path = self.state_dir.join(KUBECONFIG);
         let text = fs::read_to_string(&path).map_err(|source| ClientError::NoKubeconfig { path, source })?;
         let server = text.lines().find_map(|line| line.trim().strip_prefix("server: https://"));
         if let Some(server) = server.filter(|server| !is_listening(server)) {

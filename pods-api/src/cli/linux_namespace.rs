@@ -12,7 +12,7 @@ use pods_api_proto::podsapi::v1::lookup_request::Key;
 use super::container_stream::ContainerFeed;
 use super::error::ClientError;
 use super::processes::pods_in_network_namespace;
-use crate::source::kernel::is_uid;
+use crate::cgroup::path::is_uid;
 
 /// The directories in which container runtimes keep network namespaces. Usually they are the same directory.
 const DIRECTORIES: [&str; 2] = ["/run/netns", "/var/run/netns"];

@@ -29,7 +29,7 @@ use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, pri
 use super::pods::{ShownPod, full_name, note_hidden_namespaces, own_grant, pods_named};
 use super::status::note_failing_sources;
 use crate::columns::{HIDDEN, NONE, Shown};
-use crate::config::DEFAULT_SOCKET;
+use crate::util::defaults::DEFAULT_SOCKET;
 use crate::util::durations::parse_duration;
 use crate::wire::{Mask, without_scheme};
 

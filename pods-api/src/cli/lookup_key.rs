@@ -11,7 +11,7 @@ use pods_api_proto::podsapi::v1::lookup_request::Key;
 use super::completion::{pod, pod_or_path};
 use super::linux_namespace::LinuxNamespace;
 use super::selection::NamedPod;
-use crate::source::kernel::is_uid;
+use crate::cgroup::path::is_uid;
 
 /// The number of characters of a container ID that Docker prints. crictl prints one more.
 pub(super) const SHORTEST_ID: usize = 12;

@@ -42,14 +42,17 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 
-use crate::config::{EXIT_USAGE, socket_parser};
 use crate::util::causes::with_causes;
 pub use arguments::{advice_for_kubectl_command, advice_for_several_processes, arrange_arguments};
 pub use completion::complete;
 use error::ClientError;
 pub use seccomp::InstallSeccompProfile;
+
+/// The exit code of the program for an invalid command line or configuration.
+pub const EXIT_USAGE: u8 = 64;
 
 /// What a client can ask of a server.
 #[derive(Debug, Subcommand)]
@@ -142,4 +145,13 @@ fn in_runtime<T>(work: impl Future<Output = Result<T, ClientError>>) -> Result<T
 /// Prints an error and its causes. Ignores that stderr may be closed.
 fn report(error: &ClientError) {
     let _ = writeln!(io::stderr(), "{}{}", error.prefix(), with_causes(error));
+}
+
+/// Parses the path of a UNIX socket. Accepts an address like `unix:///run/...`, too, as crictl and gRPC
+/// clients do.
+pub(crate) fn socket_parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().map(|path| {
+        let without_scheme = path.to_str().and_then(|text| text.strip_prefix("unix://")).map(PathBuf::from);
+        without_scheme.unwrap_or(path)
+    })
 }

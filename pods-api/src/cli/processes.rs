@@ -7,7 +7,8 @@ use std::os::unix::fs::MetadataExt as _;
 use pods_api_proto::podsapi::v1::Container;
 use procfs::process::Process;
 
-use crate::source::kernel::{CgroupRoot, FirstProcess, PodPath};
+use crate::cgroup::first_process::FirstProcess;
+use crate::cgroup::path::{CgroupRoot, PodPath};
 
 /// Returns each container whose processes the caller can see, with the PID and the namespaces of the oldest
 /// one.

@@ -9,8 +9,8 @@ use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::completion::namespace;
 use crate::access::Grant;
+use crate::cgroup::path::is_uid;
 use crate::pod::{FieldSelector, Namespace, Selector};
-use crate::source::kernel::is_uid;
 use crate::wire::Mask;
 
 /// Kinds that can precede the name of a pod, because `get -o name` prints `pod/NAME`.

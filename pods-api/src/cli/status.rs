@@ -18,8 +18,9 @@ use super::ServerAddress;
 use super::connect::{connect_to_pods_api, quick_call};
 use super::error::ClientError;
 use super::output::print_note;
-use crate::config::{DEFAULT_ADMIN, DEFAULT_SOCKET, socket_parser};
+use super::socket_parser;
 use crate::service::{CheckState, ServerStatus};
+use crate::util::defaults::{DEFAULT_ADMIN, DEFAULT_SOCKET};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a command waits for the state of the sources.

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use super::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET};
+use crate::util::defaults::{
+    DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
+};
 
 /// Why the configuration is invalid. Each message names the flag, the value and a valid example.
 #[derive(Debug, thiserror::Error)]

@@ -9,26 +9,14 @@ use clap::{ArgAction, Args};
 
 use super::parse::{
     parse_cgroup_root, parse_memory_limit, parse_mode, parse_node_address, parse_port, parse_ring_size,
-    parse_rule, socket_parser,
+    parse_rule,
 };
 use crate::access::{Rule, Scope};
+use crate::cgroup::path::CgroupRoot;
+use crate::cli::socket_parser;
 use crate::net::transport::{SocketGroup, TransportMode};
-use crate::source::kernel::{CgroupRoot, EbpfMode};
-
-/// The default path of the server's own socket.
-pub(crate) const DEFAULT_SOCKET: &str = "/run/pods-api/pods-api.sock";
-
-/// The default address of the admin listener.
-pub(crate) const DEFAULT_ADMIN: &str = "127.0.0.1:9477";
-
-/// The path at which a kubelet serves the Pods API. Kubernetes documents it for clients.
-pub(crate) const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock";
-
-/// The default path of the socket of the Kubernetes API.
-pub(crate) const DEFAULT_KUBERNETES_SOCKET: &str = "/run/pods-api/kubernetes.sock";
-
-/// The default directory for saved pods.
-pub(crate) const DEFAULT_STATE_DIRECTORY: &str = "/var/lib/pods-api";
+use crate::source::kernel::EbpfMode;
+use crate::util::defaults::DEFAULT_SOCKET;
 
 // The headings of `--help`.
 const SOURCES: &str = "Sources of pods";

@@ -1,21 +1,9 @@
 //! Parses the values of single flags. Each error names a valid example.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
-
-use clap::builder::{PathBufValueParser, TypedValueParser};
 
 use crate::access::Rule;
-use crate::source::kernel::CgroupRoot;
-
-/// Parses the path of a UNIX socket. Accepts an address like `unix:///run/...`, too, as crictl and gRPC
-/// clients do.
-pub(crate) fn socket_parser() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().map(|path| {
-        let without_scheme = path.to_str().and_then(|text| text.strip_prefix("unix://")).map(PathBuf::from);
-        without_scheme.unwrap_or(path)
-    })
-}
+use crate::cgroup::path::CgroupRoot;
 
 pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
     let reason = match u32::from_str_radix(text.trim_start_matches("0o"), 8) {

@@ -9,9 +9,7 @@ use std::net::SocketAddr;
 use clap::{Arg, Args};
 
 use super::{Config, ConfigError, ServeArgs, with_family_of_node};
-
-/// The default address of the standby's admin listener.
-pub(crate) const DEFAULT_STANDBY_ADMIN: &str = "127.0.0.1:9478";
+use crate::util::defaults::DEFAULT_STANDBY_ADMIN;
 
 const USED: [&str; 18] = [
     "accounts_dir",

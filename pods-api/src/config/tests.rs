@@ -5,6 +5,7 @@ use clap::Parser;
 use super::*;
 use crate::source::cri::default_sockets;
 use crate::source::kernel::EbpfMode;
+use crate::util::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
 
 #[derive(Debug, Parser)]
 struct Program {

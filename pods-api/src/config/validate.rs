@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-use super::{
-    Config, ConfigError, DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY,
-    KUBELET_SOCKET, KubernetesTls, ServeArgs, with_family_of_node,
-};
+use super::{Config, ConfigError, KubernetesTls, ServeArgs, with_family_of_node};
 use crate::access::{Policy, RateConfig, ResourceLimits};
 use crate::pod::SourceId;
 use crate::source::cri::default_sockets;
 use crate::source::kernel::EbpfConfig;
+use crate::util::defaults::{
+    DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
+};
 
 /// The most threads for client connections without `--workers`.
 const MAX_DEFAULT_WORKERS: NonZeroUsize = NonZeroUsize::new(2).expect("not zero");

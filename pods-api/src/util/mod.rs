@@ -5,6 +5,7 @@ pub(crate) mod cache_budget;
 pub(crate) mod causes;
 pub(crate) mod commit;
 pub(crate) mod connector;
+pub(crate) mod defaults;
 pub(crate) mod dial;
 pub(crate) mod durations;
 pub(crate) mod event_buffer;

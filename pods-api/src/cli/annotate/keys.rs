@@ -6,8 +6,8 @@ use std::ops::Range;
 use pods_api_client::LogPath;
 
 use super::columns::{ColumnPid, Columns, number};
+use crate::cgroup::path::is_uid;
 use crate::cli::lookup_key::{ID_CHARS, MAX_PID, OOM_VICTIM, SHORTEST_ID, log_path};
-use crate::source::kernel::is_uid;
 
 /// Limits the work for one line.
 const MAX_KEYS: usize = 16;

@@ -16,7 +16,7 @@ use crate::cli::connect::{connect_to_pods_api, wait_until_ready};
 use crate::cli::error::ClientError;
 use crate::cli::output::print_note;
 use crate::cli::pods::{note_hidden_namespaces, own_grant};
-use crate::config::DEFAULT_SOCKET;
+use crate::util::defaults::DEFAULT_SOCKET;
 
 const SYNC_TIME: Duration = Duration::from_secs(10);
 /// How long a line waits for a lookup.

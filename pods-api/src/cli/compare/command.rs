@@ -21,7 +21,7 @@ use crate::cli::connect::{MESSAGE_LIMIT, connect};
 use crate::cli::error::ClientError;
 use crate::cli::output::print_note;
 use crate::cli::status::note_failing_sources;
-use crate::source::manifest::{DEFAULT_RESCAN, DEFAULT_RETENTION};
+use crate::util::defaults::{DEFAULT_RESCAN, DEFAULT_RETENTION};
 use crate::wire::pod_to_json;
 
 /// How long a difference must last. The kubelet looks at its containers once a second, and we show each

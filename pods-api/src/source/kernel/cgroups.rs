@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 
-use super::cgroup_path::{CgroupRoot, PodPath, UidText};
+use crate::cgroup::path::{CgroupRoot, PodPath, UidText};
 use crate::pod::{CgroupId, ContainerId, PodUid};
 use crate::util::supported_node;
 

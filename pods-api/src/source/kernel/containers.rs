@@ -3,7 +3,6 @@
 //! It sleeps and keeps nothing while nobody watches. It is not a part of the `kernel` thread, because reading
 //! `/proc` would delay exits.
 
-mod first_process;
 mod namespace_checks;
 mod tracker;
 
@@ -12,11 +11,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-pub(crate) use self::first_process::FirstProcess;
 use self::tracker::{ContainerFacts, ContainerTracker};
 use super::cgroups::PodCgroup;
 use super::locator::Locator;
 use super::view::KernelView;
+use crate::cgroup::first_process::FirstProcess;
 use crate::pod::{PodStore, PodUid, Snapshot};
 use crate::util::supervisor::spawn_thread;
 use crate::watch::ContainerHub;

@@ -78,8 +78,8 @@ impl CgroupMap for EbpfMaps {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cgroup_path::CgroupRoot;
     use super::super::load::{DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, load};
+    use crate::cgroup::path::CgroupRoot;
     use pods_api_common::ProcessEntry;
     use rustix::thread::CapabilitySet;
 

@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 
-use super::cgroup_path::{CgroupRoot, PodPath, leads_to_pods};
 use super::event::{Feed, KernelEvent};
 use super::hierarchy::Hierarchy;
 use super::node_user::NodeUser;
 use super::scan::{Directory, Scan, children};
+use crate::cgroup::path::{CgroupRoot, PodPath, leads_to_pods};
 use crate::pod::CgroupId;
 use crate::util::supported_node;
 

@@ -20,7 +20,6 @@ use pods_api_common::map;
 use rustix::io::Errno;
 use tracing::{debug, info, warn};
 
-use super::cgroup_path::CgroupRoot;
 use super::ebpf_maps::EbpfMaps;
 use super::exits::ExitWatcher;
 use super::hierarchy::Hierarchy;
@@ -39,6 +38,7 @@ use super::status::{EbpfState, EbpfStatus};
 use super::sweep::ProcessSweeper;
 use super::unavailable::{self, EbpfUnavailable};
 use super::{logger, object, seed};
+use crate::cgroup::path::CgroupRoot;
 
 /// Whether the server uses eBPF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

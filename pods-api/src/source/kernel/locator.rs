@@ -15,9 +15,6 @@ use pods_api_common::CgroupCount;
 use rustix::io::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 
-use super::cgroup_path::{
-    CgroupRoot, MAX_PATH_BYTES, PodPath, ProcLine, container_of, first_below_namespace,
-};
 use super::cgroups::PodCgroup;
 use super::hierarchy::{Hierarchy, V1_CONTROLLERS};
 use super::namespace::CgroupNamespace;
@@ -27,6 +24,9 @@ use super::processes::exists;
 use super::resolve::locate;
 use super::view::{KernelTables, KernelView};
 use crate::access::{Identify, Identity, has_proc_of_this_namespace, is_alive};
+use crate::cgroup::path::{
+    CgroupRoot, MAX_PATH_BYTES, PodPath, ProcLine, container_of, first_below_namespace,
+};
 use crate::pod::{CgroupId, Locate, Located, Pid, PodLocation, PodStore, Snapshot, UNKNOWN_CGROUP};
 
 /// Finds the pods of processes, cgroups and containers.

@@ -5,7 +5,6 @@
 //! programs, the tables of the `kernel` thread, and `/proc`.
 
 pub mod btf;
-mod cgroup_path;
 mod cgroups;
 mod containers;
 mod ebpf_maps;
@@ -39,9 +38,7 @@ mod tracker;
 mod unavailable;
 mod view;
 
-pub(crate) use cgroup_path::is_uid;
-pub use cgroup_path::{CgroupRoot, MAX_PATH_BYTES, PodPath};
-pub(crate) use containers::{ContainerThread, FirstProcess};
+pub(crate) use containers::ContainerThread;
 pub use event::{CgroupMap, CgroupOwner, Feed, KernelEvent};
 pub use exits::{ExitWatcher, FirstExit};
 pub(crate) use hierarchy::is_cgroup_missing;

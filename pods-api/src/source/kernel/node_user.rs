@@ -6,8 +6,8 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
-use super::cgroup_path::CgroupRoot;
 use super::hierarchy::Hierarchy;
+use crate::cgroup::path::CgroupRoot;
 
 /// The user who creates the cgroups of pods: the owner of the cgroup root. This is root, unless another user
 /// runs the node.

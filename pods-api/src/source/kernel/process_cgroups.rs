@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use procfs::FromRead as _;
 use procfs::process::{Stat, StatFlags};
 
-use super::cgroup_path::ProcLine;
+use crate::cgroup::path::ProcLine;
 use crate::pod::Pid;
 
 /// The maximum length of a file. It has one line for each hierarchy, with a path of at most PATH_MAX.

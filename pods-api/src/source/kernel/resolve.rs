@@ -1,6 +1,6 @@
 //! Finds the pod for the UID in the name of a cgroup. No I/O.
 
-use super::cgroup_path::{PodPath, UidText};
+use crate::cgroup::path::{PodPath, UidText};
 use crate::pod::{ContainerId, PodLocation, PodUid, Snapshot};
 
 /// Returns the pod and the container that a cgroup belongs to. `None` if the pod is unknown.

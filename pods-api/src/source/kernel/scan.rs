@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use super::cgroup_path::{CgroupRoot, PodPath, leads_to_pods};
 use super::hierarchy::Hierarchy;
 use super::node_user::NodeUser;
+use crate::cgroup::path::{CgroupRoot, PodPath, leads_to_pods};
 use crate::pod::CgroupId;
 
 /// The maximum number of directories in a scan. A node has far fewer, but users can create any number of

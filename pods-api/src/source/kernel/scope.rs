@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use pods_api_common::path_hash;
 
-use super::cgroup_path::{CgroupRoot, PodPath};
 use super::hierarchy::Hierarchy;
 use super::node_user::NodeUser;
 use super::offsets::Globals;
 use super::scan::Scan;
 use crate::access::has_proc_of_this_namespace;
+use crate::cgroup::path::{CgroupRoot, PodPath};
 
 /// The inode of the initial PID namespace (PROC_PID_INIT_INO).
 const INITIAL_PID_NAMESPACE: u64 = 0xEFFF_FFFC;

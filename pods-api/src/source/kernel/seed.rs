@@ -134,9 +134,9 @@ fn walk(directory: &Directory, scope: &NodeScope, depth: usize, found: &mut dyn 
 
 #[cfg(test)]
 mod tests {
-    use super::super::cgroup_path::CgroupRoot;
     use super::super::hierarchy::Hierarchy;
     use super::*;
+    use crate::cgroup::path::CgroupRoot;
 
     #[test]
     fn cgroups_from_kubepods_to_the_pods_are_found() {

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 use pods_api_common::CgroupCount;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::cgroup_path::{CgroupRoot, PodPath};
 use super::event::{CgroupMap, Feed, KernelEvent};
 use super::exits::ExitWatcher;
 use super::hierarchy::Hierarchy;
@@ -27,6 +26,7 @@ use super::scope::sees_pods;
 use super::sweep::ProcessSweeper;
 use super::tracker::Tracker;
 use super::view::KernelView;
+use crate::cgroup::path::{CgroupRoot, PodPath};
 use crate::pod::{PodStore, RuntimeHint, Snapshot};
 use crate::util::scheduling::{ask_for_short_slice, avoid_preempting_programs, can_preempt_programs};
 use crate::util::supervisor::spawn_thread;

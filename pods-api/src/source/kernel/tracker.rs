@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::cgroup_path::{CgroupRoot, PodPath};
 use super::cgroups::{CgroupTable, PodCgroup};
 use super::event::{CgroupMap, CgroupOwner, KernelEvent};
 use super::exits::FirstExit;
 use super::resolve::resolve;
 use super::scan::{FoundCgroup, Scan};
 use super::view::{KernelTables, KernelView};
+use crate::cgroup::path::{CgroupRoot, PodPath};
 use crate::pod::{CgroupId, PodUid, RuntimeHint, Snapshot};
 
 /// How long hints are sent for a cgroup whose pod is unknown. Lookups can still find the pod later.

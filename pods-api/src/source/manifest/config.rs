@@ -4,12 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::pod::NodeName;
-
-/// How often the source scans all files, in case that it missed an event.
-pub(crate) const DEFAULT_RESCAN: Duration = Duration::from_secs(20);
-
-/// How long a pod stays after its manifest became invalid.
-pub(crate) const DEFAULT_RETENTION: Duration = Duration::from_secs(20);
+use crate::util::defaults::{DEFAULT_RESCAN, DEFAULT_RETENTION};
 
 /// The path of the manifests, and how the source reads them.
 #[derive(Debug, Clone)]

@@ -20,7 +20,7 @@ mod validate;
 mod watch;
 mod worker;
 
-pub(crate) use config::{DEFAULT_RESCAN, DEFAULT_RETENTION, ManifestConfig};
+pub(crate) use config::ManifestConfig;
 pub use decode::decode;
 pub use identity::Origin;
 pub(crate) use location::{ManifestLocation, find_manifests};

@@ -21,8 +21,9 @@ mod supported_node;
 mod unavailable;
 mod users;
 
+use pods_api::cgroup::path::CgroupRoot;
 use pods_api::source::kernel::{
-    CgroupRoot, DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms,
+    DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms,
 };
 
 pub(crate) use self::pins::MountNamespace;

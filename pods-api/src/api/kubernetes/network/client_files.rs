@@ -19,8 +19,8 @@ use crate::pod::ArcCell;
 use crate::state::MAX_DISK_WAIT;
 use crate::state::{keep_file, remove_unfinished_files, replace_file};
 use crate::util::blocking::Blocking;
+use crate::util::defaults::KUBECONFIG;
 
-const KUBECONFIG: &str = "kubeconfig";
 const AUTHORITY: &str = "ca.crt";
 
 /// Where Kubernetes mounts the token of a pod.
@@ -54,12 +54,6 @@ impl ClientFiles {
     /// Sets what `doctor` shows about the files even if they are written.
     pub(crate) fn with_caveat(self, caveat: Option<String>) -> Self {
         Self { caveat, ..self }
-    }
-
-    /// The kubeconfig for the user of the server, by its state directory.
-    #[must_use]
-    pub fn host_kubeconfig(state: &Path) -> PathBuf {
-        state.join(KUBECONFIG)
     }
 
     /// Writes the files for a server at this address, except those that are current. So a full disk is no
@@ -211,7 +205,7 @@ mod tests {
         let agents = directory.path().join("run/agent");
         for (path, mode, token, token_file) in [
             (agents.join("kubeconfig"), 0o644, None, Some(POD_TOKEN)),
-            (ClientFiles::host_kubeconfig(&state), 0o600, Some("secret"), None),
+            (state.join(KUBECONFIG), 0o600, Some("secret"), None),
         ] {
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, mode);
             let config = Kubeconfig::read_from(&path).unwrap();

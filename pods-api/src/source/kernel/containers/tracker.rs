@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use pods_api_proto::podsapi::v1::container_event::Type;
 use pods_api_proto::podsapi::v1::{Container, ContainerEvent};
 
-use super::first_process::FirstProcess;
 use super::namespace_checks::NamespaceChecks;
+use crate::cgroup::first_process::FirstProcess;
 use crate::pod::{CgroupId, ContainerId, PodUid, Record, Snapshot};
 use crate::source::kernel::cgroups::{PodCgroup, PodCgroups};
 use crate::source::kernel::view::KernelTables;

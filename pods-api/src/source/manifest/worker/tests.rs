@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use super::super::config::DEFAULT_RETENTION;
 use super::super::tests::{apply, describe, manifest};
 use super::super::watch;
 use super::*;
 use crate::source::testing::StoredPods;
+use crate::util::defaults::DEFAULT_RETENTION;
 
 /// A worker with a temporary directory.
 struct Fixture {

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 
 use super::*;
+use crate::cgroup::path::{CgroupRoot, PodPath};
 use crate::pod::Pid;
-use crate::source::kernel::cgroup_path::{CgroupRoot, PodPath};
 use crate::source::kernel::cgroups::CgroupTable;
 
 const KEEP: Duration = Duration::from_secs(60);

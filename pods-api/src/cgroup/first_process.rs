@@ -19,7 +19,7 @@ const NAMESPACES: [&str; 3] = ["mnt", "net", "pid"];
 /// The oldest process of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FirstProcess {
-    pub(super) pid: Pid,
+    pub(crate) pid: Pid,
     /// In clock ticks since the boot. With the PID, it identifies the process.
     pub(crate) started: u64,
     /// The inodes of its mount, network and PID namespace. 0 for one of the node, and for one that cannot be
@@ -30,7 +30,7 @@ pub(crate) struct FirstProcess {
 impl FirstProcess {
     /// Finds the first process of a container, given the directories of its cgroups. Returns `None` if there
     /// is no such process, or if the runtime is still preparing it.
-    pub(super) fn find(cgroups: &[PathBuf]) -> Option<Self> {
+    pub(crate) fn find(cgroups: &[PathBuf]) -> Option<Self> {
         let pids = members(cgroups);
         let opened = pids.iter().filter_map(|pid| Process::new(*pid).ok());
         let with_stat = opened.filter_map(|process| Some((process.stat().ok()?, process)));
@@ -54,7 +54,7 @@ impl FirstProcess {
 
     /// Reads the namespaces again, because a privileged process can change them. `None` if the process has
     /// ended.
-    pub(super) fn read_again(&self) -> Option<Self> {
+    pub(crate) fn read_again(&self) -> Option<Self> {
         let namespaces = NAMESPACES.map(|kind| namespace_of(self.pid.as_raw(), kind));
 
         let process = Process::new(self.pid.as_raw()).ok()?;
@@ -68,7 +68,7 @@ impl FirstProcess {
     }
 
     /// Whether the process is still in its mount and network namespace. It cannot leave its PID namespace.
-    pub(super) fn has_stayed(&self) -> bool {
+    pub(crate) fn has_stayed(&self) -> bool {
         let is_still_in =
             |kind: &str, inode: u64| inode == 0 || namespace_of(self.pid.as_raw(), kind) == Some(inode);
         let [mount, network, _] = self.namespaces;
@@ -77,7 +77,7 @@ impl FirstProcess {
 
     /// Whether the process can get the capability to change its namespaces. Others need a new user namespace
     /// for that.
-    pub(super) fn is_privileged(&self) -> bool {
+    pub(crate) fn is_privileged(&self) -> bool {
         let Ok(status) = Process::new(self.pid.as_raw()).and_then(|process| process.status()) else {
             return false;
         };

@@ -110,13 +110,13 @@ impl<'a> PodPath<'a> {
 
     /// Whether a path looks like that of a pod, but is in `user.slice` below the root, where any user can
     /// create such a path.
-    pub(super) fn is_of_user(input: &str, root: &CgroupRoot) -> bool {
+    pub(crate) fn is_of_user(input: &str, root: &CgroupRoot) -> bool {
         PodPath::find(input, root).is_some_and(|found| found.is_of_user)
     }
 
     /// Whether a path that has no pod below the root is that of a pod elsewhere. Then the root may be wrong.
     /// A pod that contains the root does not count, because the node itself runs in it.
-    pub(super) fn is_beside_root(input: &str, root: &CgroupRoot) -> bool {
+    pub(crate) fn is_beside_root(input: &str, root: &CgroupRoot) -> bool {
         let whole = CgroupRoot::default();
         let Some(pod) = PodPath::parse(input, &whole) else { return false };
         let root_path = root.to_string();
@@ -126,7 +126,7 @@ impl<'a> PodPath<'a> {
 
     /// Whether a client's path that has no pod below the root is certainly one of the host. In a cgroup
     /// namespace, `/` and `..` can stand for a pod.
-    pub(super) fn is_of_host(input: &str, root: &CgroupRoot) -> bool {
+    pub(crate) fn is_of_host(input: &str, root: &CgroupRoot) -> bool {
         let path = path_of(input);
         let is_whole = path.starts_with('/') && components(path).next().is_some_and(|first| first != "..");
         is_whole && !PodPath::is_beside_root(input, root)
@@ -208,17 +208,17 @@ impl UidText<'_> {
 
 /// A line of /proc/PID/cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ProcLine<'a> {
+pub(crate) struct ProcLine<'a> {
     /// The number of the hierarchy. 0 for cgroup2.
-    pub(super) hierarchy: u32,
+    pub(crate) hierarchy: u32,
     /// The controllers, separated by commas. Empty for cgroup2.
-    pub(super) controllers: &'a str,
-    pub(super) path: &'a str,
+    pub(crate) controllers: &'a str,
+    pub(crate) path: &'a str,
 }
 
 impl<'a> ProcLine<'a> {
     /// Parses a line. Returns `None` if the text is only a path, which can also contain colons.
-    pub(super) fn parse(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let (hierarchy, rest) = text.split_once(':')?;
         let (controllers, path) = rest.split_once(':')?;
         let hierarchy = hierarchy.parse().ok()?;
@@ -228,7 +228,7 @@ impl<'a> ProcLine<'a> {
 
 /// Whether the cgroups of pods can be below a path that belongs to no pod itself. `root` is the cgroup below
 /// which pods are searched (`--cgroup-root`).
-pub(super) fn leads_to_pods(path: &str, root: &CgroupRoot) -> bool {
+pub(crate) fn leads_to_pods(path: &str, root: &CgroupRoot) -> bool {
     let mut parts = components(path);
     for wanted in &root.0 {
         match parts.next() {
@@ -299,7 +299,7 @@ fn take_container<'a>(parts: &mut Peekable<impl Iterator<Item = &'a str>>) -> Op
 
 /// Returns the first component after the `..` with which a path leaves the cgroup namespace of its reader.
 /// `None` for other paths.
-pub(super) fn first_below_namespace(input: &str) -> Option<&str> {
+pub(crate) fn first_below_namespace(input: &str) -> Option<&str> {
     let mut parts = components(path_of(input));
     if parts.next() != Some("..") {
         return None;
@@ -346,7 +346,7 @@ fn systemd_pod(name: &str) -> Option<UidText<'_>> {
 }
 
 /// Returns the container ID in the path component after that of the pod.
-pub(super) fn container_of(part: &str) -> Option<&str> {
+pub(crate) fn container_of(part: &str) -> Option<&str> {
     let name = part.strip_suffix(".scope").unwrap_or(part);
     if name.starts_with(MONITOR_PREFIX) {
         return None;
