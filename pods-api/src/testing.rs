@@ -1,10 +1,7 @@
 //! Helpers for the tests of all modules.
 
-pub(crate) mod api_server;
-
 use std::time::{Duration, Instant};
 
-pub(crate) use pods_api_testnode::{Need, can_run, cannot_run};
 use rustix::time::{ClockId, clock_gettime};
 
 /// The time limit for each step of a test. Long enough for a busy machine.

@@ -285,9 +285,10 @@ fn read_option(socket: BorrowedFd<'_>, name: libc::c_int, values: &mut [u32]) ->
 
 #[cfg(test)]
 mod tests {
+    use pods_api_testnode::{Need, can_run};
+
     use super::super::testing::NoProcesses;
     use super::*;
-    use crate::testing::{Need, can_run};
 
     fn no_rules() -> Policy {
         Policy::new(Vec::new())

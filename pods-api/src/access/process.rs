@@ -132,9 +132,11 @@ mod tests {
     use std::process::{Child, Command, Stdio};
     use std::sync::Mutex;
 
+    use pods_api_testnode::{Need, can_run};
+
     use super::super::testing::NoProcesses;
     use super::*;
-    use crate::testing::{Need, can_run, eventually};
+    use crate::testing::eventually;
 
     /// A child process that ends on drop.
     struct Sleeper(RefCell<Child>);

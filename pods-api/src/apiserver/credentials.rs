@@ -34,8 +34,8 @@ use std::sync::Arc;
 use kube_client::Client;
 use tracing::warn;
 
+use crate::apiserver::connector::AnonymousConnector;
 use crate::pod::{ArcCell, NodeName};
-use crate::util::connector::AnonymousConnector;
 use configuration::Configuration;
 use discovery::Candidate;
 use proxy::ProxyVariables;

@@ -6,6 +6,7 @@
 
 pub(crate) mod clock;
 mod collection;
+pub(crate) mod connector;
 pub(crate) mod credentials;
 pub(crate) mod dns;
 mod error;
@@ -19,6 +20,8 @@ mod reflector;
 mod request;
 mod response;
 mod retry;
+#[cfg(test)]
+pub(crate) mod testing;
 
 pub(crate) use collection::{Collection, Object, Resource};
 pub(crate) use error::{ApiServerError, ConnectError, RestartReason};

@@ -13,10 +13,10 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::connector::{AnonymousConnector, HttpVersion};
 use super::{Availability, Connect, Health, Identity, Verdict};
 use crate::pod::NodeName;
 use crate::util::causes::with_causes;
-use crate::util::connector::{AnonymousConnector, HttpVersion};
 use crate::util::lock;
 
 /// A response is slow if it has not begun within this time.

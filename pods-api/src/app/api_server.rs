@@ -11,13 +11,13 @@ use tracing::info;
 
 use super::AppError;
 use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
+use crate::apiserver::connector::AnonymousConnector;
 use crate::apiserver::credentials::{Credentials, CredentialsError, Discovery, on_credentials_thread};
 use crate::apiserver::{Connect, ConnectError, HealthMonitor};
 use crate::config::Config;
 use crate::pod::{ArcCell, NodeName, SourceId};
 use crate::state::SavedPods;
 use crate::util::causes::with_causes;
-use crate::util::connector::AnonymousConnector;
 use crate::util::lock;
 
 /// Longer than a credential plugin may run.

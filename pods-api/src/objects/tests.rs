@@ -7,10 +7,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::apiserver::testing::{SECOND, client, connect_with, connector, fake_api_server};
 use crate::apiserver::{ApiServerError, Event, Identity, Reflector, Resource};
 use crate::pod::ClusterSign;
 use crate::pod::testing::{PodSketch, snapshot_of};
-use crate::testing::api_server::{SECOND, client, connect_with, connector, fake_api_server};
 use crate::util::memory::{MemoryLimit, RESERVED_BYTES};
 
 /// A cache of both kinds on a node with a pod in the namespace `shop`.

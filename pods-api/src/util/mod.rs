@@ -4,7 +4,6 @@ pub(crate) mod blocking;
 pub(crate) mod cache_budget;
 pub(crate) mod causes;
 pub(crate) mod commit;
-pub(crate) mod connector;
 pub(crate) mod defaults;
 pub(crate) mod dial;
 pub(crate) mod durations;

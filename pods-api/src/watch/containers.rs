@@ -152,9 +152,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::apiserver::testing::encoded;
     use crate::pod::status::testing::view;
     use crate::pod::{ArcCell, ByteMeter, Now, SourceId, SourcePod, StoreConfig, StoreWriter, Update};
-    use crate::testing::api_server::encoded;
     use crate::watch::Hub;
 
     #[test]

@@ -36,10 +36,10 @@ use super::connections::ServerConnection;
 use super::proxy::Proxy;
 use super::thread::{CredentialsUnavailable, on_credentials_thread};
 use super::tls::{self, ClientIdentity, ServerTrust};
+use crate::apiserver::connector::{AnonymousConnector, Connecting, HttpVersion, ServerStream};
 use crate::apiserver::dns::Host;
 use crate::pod::ArcCell;
 use crate::util::causes;
-use crate::util::connector::{AnonymousConnector, Connecting, HttpVersion, ServerStream};
 
 /// How long a request waits for the token of a plugin. It is shorter than the timeouts of watches, lists and
 /// pings, so that their error names the plugin.

@@ -21,7 +21,7 @@ use kube_client::client::Body;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::util::connector::{MAX_HEADER_BYTES, PING_INTERVAL, PING_TIMEOUT};
+use crate::apiserver::connector::{MAX_HEADER_BYTES, PING_INTERVAL, PING_TIMEOUT};
 use crate::util::lock;
 
 /// More than the windows of all streams of a connection, so that unread streams hold back no other.
@@ -152,8 +152,8 @@ mod tests {
     use pods_api_fake_apiserver::FakeApiServer;
 
     use super::*;
-    use crate::testing::api_server::{SECOND, connect, fake_api_server};
-    use crate::util::connector::HttpVersion;
+    use crate::apiserver::connector::HttpVersion;
+    use crate::apiserver::testing::{SECOND, connect, fake_api_server};
 
     const WATCH: &str = "/api/v1/services?watch=1";
 

@@ -9,10 +9,10 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use pods_api_testnode::cannot_run;
 use tempfile::TempDir;
 
 use super::*;
-use crate::testing::cannot_run;
 use api_server::{ApiServer, ClientCertificate};
 
 /// Uses a temporary directory as root, and no environment variables.
@@ -333,7 +333,7 @@ async fn connector_has_no_credentials_of_the_kubeconfig() {
 
     let connector = credentials.connector().unwrap();
     assert_eq!(*connector.authorities, server.authority());
-    let stream = connector.connect(crate::util::connector::HttpVersion::Http1).await.unwrap();
+    let stream = connector.connect(crate::apiserver::connector::HttpVersion::Http1).await.unwrap();
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(hyper_util::rt::TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);

@@ -74,8 +74,9 @@ fn shared_label(label: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use pods_api_testnode::cannot_run;
+
     use super::*;
-    use crate::testing::cannot_run;
 
     #[test]
     fn only_labels_of_selinux_are_recognized() {

@@ -24,13 +24,13 @@ use crate::access::{Peer, Policy, RateConfig, ResourceLimits, Shares};
 use crate::api::kubernetes::timeline::{PodTimeline, Recorder};
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::api::kubernetes::tokens::testing::TokenIssuer;
+use crate::apiserver::connector::AnonymousConnector;
+use crate::apiserver::testing::{SECOND, client, connect_with, connector, encoded, fake_api_server};
 use crate::pod::{
     ArcCell, ByteMeter, Now, PodFeed, PodStore, Revision, SourceId, SourcePod, StoreConfig, StoreWriter,
     Update,
 };
 use crate::service::{OpenLists, RefusalLog, Service};
-use crate::testing::api_server::{SECOND, client, connect_with, connector, encoded, fake_api_server};
-use crate::util::connector::AnonymousConnector;
 use crate::util::memory::ListLimit;
 use crate::watch::Hub;
 

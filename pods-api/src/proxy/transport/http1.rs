@@ -12,8 +12,8 @@ use socket2::SockRef;
 
 use super::shared_stream::{SharedStream, StreamHandle};
 use super::{AgentPool, Backlog, SendError};
+use crate::apiserver::connector::{AnonymousConnector, HttpVersion};
 use crate::util::causes::with_causes;
-use crate::util::connector::{AnonymousConnector, HttpVersion};
 use crate::util::lock;
 
 /// The size of each buffer, in hyper and for unsent bytes in the socket.

@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Backlog, SendError};
+use crate::apiserver::connector::{AnonymousConnector, MAX_HEADER_BYTES, PING_TIMEOUT, ServerStream};
 use crate::util::causes::with_causes;
-use crate::util::connector::{AnonymousConnector, MAX_HEADER_BYTES, PING_TIMEOUT, ServerStream};
 
 /// The most streams of a connection, whatever the API server allows.
 const MAX_STREAMS: u32 = 1000;

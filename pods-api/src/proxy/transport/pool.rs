@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::http2::{self, Http2Driver, Http2Sender, PingResult};
 use super::shared_stream::StreamHandle;
 use super::{DedicatedConnection, SendError};
+use crate::apiserver::connector::{AnonymousConnector, HttpVersion, PING_INTERVAL};
 use crate::apiserver::{Health, HealthMonitor, SLOW_RESPONSE, Verdict};
-use crate::util::connector::{AnonymousConnector, HttpVersion, PING_INTERVAL};
 use crate::util::lock;
 
 /// How often a request is sent if the API server refuses it unprocessed, as after a GOAWAY.

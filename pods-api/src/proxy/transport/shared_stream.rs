@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use crate::util::connector::ServerStream;
+use crate::apiserver::connector::ServerStream;
 use crate::util::lock;
 
 /// The connection. Only the thread `http` locks it.

@@ -78,14 +78,15 @@ impl CgroupMap for EbpfMaps {
 
 #[cfg(test)]
 mod tests {
+    use pods_api_common::ProcessEntry;
+    use pods_api_testnode::{Need, can_run, cannot_run};
+
     use super::super::load::{DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, load};
     use crate::cgroup::path::CgroupRoot;
-    use pods_api_common::ProcessEntry;
     use rustix::thread::CapabilitySet;
 
     use super::super::object::embedded;
     use super::*;
-    use crate::testing::{Need, can_run, cannot_run};
 
     #[test]
     fn entries_of_exited_processes_are_removed() {

@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn every_global_is_found_in_the_running_kernel() {
         if !std::path::Path::new(BTF_PATH).exists() {
-            return crate::testing::cannot_run("the kernel has no BTF to read");
+            return pods_api_testnode::cannot_run("the kernel has no BTF to read");
         }
         let globals = of_running_kernel().unwrap();
         assert_eq!(globals.len(), FIELDS.len() + 3);

@@ -279,10 +279,10 @@ fn add_with_parents(above_pods: &mut BTreeSet<PathBuf>, directory: &Path, mount:
 
 #[cfg(test)]
 mod tests {
+    use pods_api_testnode::{Need, can_run};
     use rustix::fs::{Mode, OFlags};
 
     use super::*;
-    use crate::testing::{Need, can_run};
 
     /// Creates a directory tree, which the tests use like a mounted hierarchy.
     fn tree(directories: &[&str]) -> (tempfile::TempDir, Hierarchy) {

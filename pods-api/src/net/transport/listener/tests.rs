@@ -4,11 +4,11 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt, symlink};
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 
+use pods_api_testnode::{Need, can_run};
 use tempfile::TempDir;
 
 use super::*;
 use crate::net::transport::testing::{Helper, helper_directory, wait_for_the_test};
-use crate::testing::{Need, can_run};
 
 const THIS: &str = "net::transport::listener::tests";
 

@@ -18,6 +18,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use pods_api_testnode::{Need, can_run};
 use tempfile::TempDir;
 use work::Work;
 
@@ -26,7 +27,7 @@ use super::{
     ReactorConfig, ReactorResources, ReactorStatus, TransportMode, WorkBudget,
 };
 use crate::net::pages::concat_in_pages;
-use crate::testing::{Need, TIMEOUT, can_run, eventually};
+use crate::testing::{TIMEOUT, eventually};
 
 /// Runs each test with both drivers.
 macro_rules! over_both_drivers {

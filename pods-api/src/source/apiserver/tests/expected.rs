@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde_json::json;
 
 use super::{Cluster, Object};
-use crate::testing::api_server::encoded;
+use crate::apiserver::testing::encoded;
 use crate::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
 
 /// Returns the pods of this node as the kubelet serves them, by UID.

@@ -19,9 +19,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::{ApiServerConfig, ApiServerReport, follow};
+use crate::apiserver::testing::{SECOND, client, connect_with, fake_api_server};
 use crate::pod::{ArcCell, ClusterFacts, NodeName};
 use crate::source::testing::StoredPods;
-use crate::testing::api_server::{SECOND, client, connect_with, fake_api_server};
 
 /// A source, its API server, and the pods in the store.
 struct Fixture {

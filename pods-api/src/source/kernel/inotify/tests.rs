@@ -1,8 +1,9 @@
 use std::os::fd::AsRawFd as _;
 
+use pods_api_testnode::cannot_run;
+
 use super::super::scan::scan;
 use super::*;
-use crate::testing::cannot_run;
 
 /// A directory tree instead of a mounted hierarchy. inotify behaves the same.
 struct Tree {

@@ -2,11 +2,12 @@
 
 use std::time::Instant;
 
+use pods_api_testnode::cannot_run;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::super::allowance::Grant;
 use super::*;
-use crate::testing::{TIMEOUT, cannot_run};
+use crate::testing::TIMEOUT;
 
 const RUNTIME: Duration = Duration::from_millis(130);
 const NO_LIMIT: Duration = Duration::MAX;

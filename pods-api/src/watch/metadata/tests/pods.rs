@@ -1,10 +1,10 @@
 //! Watches that ask for the namespace of each pod. The tests play the task that makes the reads.
 
 use super::*;
+use crate::apiserver::testing::encoded;
 use crate::objects::ReadStart;
 use crate::objects::pod_namespaces::{Answer, Evidence, Read, SavedVerdicts};
 use crate::pod::SourcePod;
-use crate::testing::api_server::encoded;
 use crate::wire::format_rfc3339;
 
 const CURRENT: &str = "Namespace Current kube-system1";

@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 use super::pods::{pod, told};
 use super::*;
 use crate::apiserver::HealthMonitor;
+use crate::apiserver::testing::{SECOND, client, connect_with, connector, fake_api_server};
 use crate::pod::{ClusterIdentity, ClusterSign};
-use crate::testing::api_server::{SECOND, client, connect_with, connector, fake_api_server};
 use crate::util::memory::ListLimit;
 
 const READ: &str = "metadata.name%3Dshop";

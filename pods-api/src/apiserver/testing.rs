@@ -15,8 +15,8 @@ use pods_api_fake_apiserver::FakeApiServer;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
-use crate::apiserver::Connect;
-use crate::util::connector::{AnonymousConnector, Connecting, HttpVersion, ServerStream};
+use super::Connect;
+use super::connector::{AnonymousConnector, Connecting, HttpVersion, ServerStream};
 use crate::wire::{encode_pod, parse_json};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
