@@ -287,7 +287,7 @@ fn read_option(socket: BorrowedFd<'_>, name: libc::c_int, values: &mut [u32]) ->
 mod tests {
     use pods_api_testnode::{Need, can_run};
 
-    use super::super::testing::NoProcesses;
+    use super::super::NoProcesses;
     use super::*;
 
     fn no_rules() -> Policy {

@@ -134,7 +134,7 @@ mod tests {
 
     use pods_api_testnode::{Need, can_run};
 
-    use super::super::testing::NoProcesses;
+    use super::super::NoProcesses;
     use super::*;
     use crate::testing::eventually;
 

@@ -1,45 +1,9 @@
-//! Implementations of the traits of `kernel`, for tests, benchmarks and the standby, which run without it.
-//! Also gives tests entries without files.
+//! Gives tests entries without files.
 
-use std::os::fd::BorrowedFd;
-use std::task::Waker;
-
-use super::identity::{Identify, Identity};
 use super::policy::Policy;
-use crate::pod::{CgroupId, Locate, Located, Pid, PodLocation, Snapshot};
 
 /// Gives a policy the entries of these files, each with its name and its text.
 pub fn with_entries(policy: Policy, files: &[(&str, &str)]) -> Policy {
     policy.entries().replace_by_texts(files);
     policy.with_entry_directory(Some("/accounts".into()))
-}
-
-/// Finds no processes.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct NoProcesses;
-
-impl Identify for NoProcesses {
-    fn identify(&self, _: Pid, _: BorrowedFd<'_>) -> Identity {
-        Identity::Unknown
-    }
-}
-
-impl Locate for NoProcesses {
-    fn process(&self, _: Pid, _: &Snapshot) -> Located {
-        Located::Never("this server does not look at processes".into())
-    }
-
-    fn cgroup(&self, _: CgroupId, _: &Snapshot) -> Located {
-        Located::Never("this server does not look at cgroups".into())
-    }
-
-    fn cgroup_path(&self, _: &str, _: &Snapshot) -> Located {
-        Located::Never("this server does not look at cgroups".into())
-    }
-
-    fn containers(&self, _: &str, _: usize, _: &Snapshot) -> Vec<PodLocation> {
-        Vec::new()
-    }
-
-    fn add_waker(&self, _: &Waker) {}
 }

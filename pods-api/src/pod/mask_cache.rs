@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn answer_is_kept_only_while_the_budget_has_room() {
-        let budget = CacheBudget::of_process();
+        let budget = CacheBudget::for_this_test();
         let cache = MaskCache::default();
         let get = |text| cache.get_or_make(&Mask::All, || Bytes::from(text));
         budget.set_limit(0);
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn caller_without_room_keeps_no_unused_answer() {
-        let budget = CacheBudget::of_process();
+        let budget = CacheBudget::for_this_test();
         let cache = MaskCache::default();
         cache.get_or_make(&Mask::All, || Bytes::from("unused"));
         budget.set_limit(budget.used_bytes());

@@ -389,7 +389,7 @@ mod tests {
 
     #[test]
     fn list_is_the_same_with_any_budget_and_keeps_no_more() {
-        let budget = CacheBudget::of_process();
+        let budget = CacheBudget::for_this_test();
         let everything = Selector::default();
         for mask in [Mask::All, Mask::parse("metadata,spec").unwrap(), Mask::parse("metadata.name").unwrap()]
         {
@@ -418,7 +418,7 @@ mod tests {
 
     #[test]
     fn long_list_is_the_same_and_keeps_no_copy_after_its_snapshot() {
-        let budget = CacheBudget::of_process();
+        let budget = CacheBudget::for_this_test();
         for mask in [Mask::All, Mask::parse("metadata,spec").unwrap(), Mask::parse("metadata.name").unwrap()]
         {
             let expected = snapshot(300, 6_000).list(&mask, usize::MAX).into_parts().concat();

@@ -14,8 +14,7 @@ use tokio::time::{Instant, timeout};
 
 use super::plan::CacheState;
 use super::{AgentProxy, VIEW_LABEL};
-use crate::access::testing::NoProcesses;
-use crate::access::{Policy, Shares};
+use crate::access::{NoProcesses, Policy, Shares};
 use crate::api::kubernetes::PodTimeline;
 use crate::api::kubernetes::answer::KubernetesApi;
 use crate::api::kubernetes::status::KubernetesStatus;

@@ -16,6 +16,11 @@ use bytes::Bytes;
 /// What a cache needs for an entry beside its bytes: its key, its place in a map, and a reference count.
 const ENTRY_BYTES: usize = 256;
 
+#[cfg(test)]
+thread_local! {
+    static TEST_BUDGET: std::cell::Cell<Option<&'static CacheBudget>> = const { std::cell::Cell::new(None) };
+}
+
 #[derive(Debug)]
 pub(crate) struct CacheBudget {
     limit_bytes: AtomicUsize,
@@ -47,17 +52,21 @@ impl CacheBudget {
         }
     }
 
-    #[cfg(not(test))]
     pub(crate) fn of_process() -> &'static Self {
         static BUDGET: CacheBudget = CacheBudget::new();
+        #[cfg(test)]
+        if let Some(budget) = TEST_BUDGET.get() {
+            return budget;
+        }
         &BUDGET
     }
 
-    /// Unit tests share a process, so each of their threads has a budget of its own.
+    /// Gives the calling thread a new budget in place of that of the process, which unit tests share.
     #[cfg(test)]
-    pub(crate) fn of_process() -> &'static Self {
-        thread_local!(static BUDGET: &'static CacheBudget = Box::leak(Box::new(CacheBudget::new())));
-        BUDGET.with(|budget| *budget)
+    pub(crate) fn for_this_test() -> &'static Self {
+        let budget = Box::leak(Box::new(Self::new()));
+        TEST_BUDGET.set(Some(budget));
+        budget
     }
 
     /// Takes room for a copy of this size. `None` if the budget has too little left.
@@ -119,7 +128,7 @@ mod tests {
 
     #[test]
     fn copy_counts_until_its_last_slice_is_dropped() {
-        let budget = CacheBudget::of_process();
+        let budget = CacheBudget::for_this_test();
         budget.set_limit(1_500);
         let copy = budget.take(1_000).unwrap().fill(vec![7; 1_000]);
         let last_byte = copy.slice(999..);

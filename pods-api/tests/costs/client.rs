@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
-use pods_api::access::testing::NoProcesses;
-use pods_api::access::{Identify, Policy, RateConfig, ResourceLimits, Shares};
+use pods_api::access::{Identify, NoProcesses, Policy, RateConfig, ResourceLimits, Shares};
 use pods_api::api::grpc::{GrpcConnection, GrpcServer};
 use pods_api::net::http2::hpack::Encoder;
 use pods_api::net::transport::{Accept as _, Outgoing, Protocol as _, WorkBudget};

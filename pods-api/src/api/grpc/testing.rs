@@ -16,8 +16,7 @@ use std::time::{Duration, Instant};
 use super::connection::GrpcConnection;
 use super::counters::RequestCounters;
 use super::server::GrpcServer;
-use crate::access::testing::NoProcesses;
-use crate::access::{Identity, Peer, Policy, RateConfig, Resource, ResourceLimits, Shares};
+use crate::access::{Identity, NoProcesses, Peer, Policy, RateConfig, Resource, ResourceLimits, Shares};
 use crate::net::http2::ErrorCode;
 use crate::net::http2::hpack::Decoder;
 use crate::net::http2::testing::{

@@ -19,8 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::access::testing::NoProcesses;
-use crate::access::{Peer, Policy, RateConfig, ResourceLimits, Shares};
+use crate::access::{NoProcesses, Peer, Policy, RateConfig, ResourceLimits, Shares};
 use crate::api::kubernetes::timeline::{PodTimeline, Recorder};
 use crate::api::kubernetes::tokens::ServiceAccountToken;
 use crate::api::kubernetes::tokens::testing::TokenIssuer;

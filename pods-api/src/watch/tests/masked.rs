@@ -139,7 +139,7 @@ fn access_rule_can_hide_identity_and_deletion() {
 
 #[test]
 fn starting_watches_keep_messages_only_for_each_other_and_within_the_budget() {
-    let budget = CacheBudget::of_process();
+    let budget = CacheBudget::for_this_test();
     let node = Node::with_pods(50);
     let subscribe =
         || node.hub.subscribe(view(Contract::V1alpha1, "metadata"), WatchOptions::default()).unwrap();

@@ -61,6 +61,7 @@ fn fast_list(node: &Node) -> Vec<u8> {
 
 #[test]
 fn slow_lists_of_changing_pods_stay_within_the_limit() {
+    let budget = CacheBudget::for_this_test();
     const PODS: usize = 70;
     let kinds: [&[_]; 3] =
         [&[], &[("x-kubernetes-fieldmask", "metadata,spec")], &[("x-pods-api-labels", "app=web")]];
@@ -78,9 +79,9 @@ fn slow_lists_of_changing_pods_stay_within_the_limit() {
         }
     }
 
-    CacheBudget::of_process().set_limit(0);
+    budget.set_limit(0);
     node.service().store.load().sweep();
-    assert!(CacheBudget::of_process().used_bytes() <= node.service().shares.held(Resource::Bytes));
+    assert!(budget.used_bytes() <= node.service().shares.held(Resource::Bytes));
     let whole_lists = clients.iter_mut().map(finish).filter(|is_whole| *is_whole).count();
     assert_eq!(whole_lists, 2, "two copies of the pods fit");
     assert_eq!(node.service().shares.times_exhausted(Resource::Bytes, Scope::Server), 4);

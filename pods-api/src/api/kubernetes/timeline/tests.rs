@@ -182,6 +182,7 @@ fn json_is_made_once() {
 
 #[test]
 fn idle_json_is_evicted_also_from_replaced_pods() {
+    let budget = CacheBudget::for_this_test();
     let mut store = Store::new();
     let web = store.add(&pod("u-1", "web"));
     store.modify(&web, &pod("u-1", "web").generation(2));
@@ -189,9 +190,9 @@ fn idle_json_is_evicted_also_from_replaced_pods() {
     let answers: Vec<_> = steps.states().map(|pod| pod.json(&Mask::All, Dialect::ApiServer)).collect();
     assert_eq!(answers.len(), 3);
     drop(answers);
-    assert!(CacheBudget::of_process().used_bytes() > 0);
+    assert!(budget.used_bytes() > 0);
     assert!((1..IDLE_SWEEPS).all(|_| !store.timeline.sweep()) && store.timeline.sweep());
-    assert_eq!(CacheBudget::of_process().used_bytes(), 0);
+    assert_eq!(budget.used_bytes(), 0);
 }
 
 #[test]
