@@ -112,7 +112,7 @@ impl ClientServer {
         let health = Health::new(reporter).await;
         let routes = with_reflection(Routes::new(health_service));
         let server = GrpcServer::new(service.clone(), routes, tokio::runtime::Handle::current());
-        let reactor = Reactor::spawn_waiting(server.clone(), resources)?;
+        let reactor = Reactor::spawn_waiting(&server, resources)?;
         if let Some(missing_pods) = &pipeline.missing_pods {
             missing_pods.set_reactor(&reactor);
         }

@@ -88,10 +88,10 @@ impl GrpcServer {
     }
 }
 
-impl Accept for Arc<GrpcServer> {
+impl Accept for GrpcServer {
     type Protocol = GrpcConnection;
 
-    fn accept(&self, socket: BorrowedFd<'_>, waker: &Waker, now: Instant) -> GrpcConnection {
+    fn accept(self: &Arc<Self>, socket: BorrowedFd<'_>, waker: &Waker, now: Instant) -> GrpcConnection {
         self.connect(self.service.caller_of(socket), waker, now)
     }
 }

@@ -4,6 +4,7 @@
 //! the worker passes it the received bytes and the time, and sends the bytes that it returns.
 
 use std::os::fd::BorrowedFd;
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Instant;
 
@@ -125,5 +126,5 @@ pub trait Accept: Send + Sync + 'static {
     /// Starts a connection. `socket` is only for reading the credentials of the peer. Any thread can use
     /// `waker` to make the worker call [`Protocol::wake`]. Waking costs a system call only while the worker
     /// sleeps.
-    fn accept(&self, socket: BorrowedFd<'_>, waker: &Waker, now: Instant) -> Self::Protocol;
+    fn accept(self: &Arc<Self>, socket: BorrowedFd<'_>, waker: &Waker, now: Instant) -> Self::Protocol;
 }

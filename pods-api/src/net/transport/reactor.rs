@@ -135,10 +135,9 @@ impl Reactor {
     /// Fails if a worker cannot start, for example because `--transport io_uring` was given and io_uring
     /// cannot be used.
     pub(crate) fn spawn_waiting<A: Accept>(
-        accept: A,
+        accept: &Arc<A>,
         ReactorResources { config, workers, copy_reason }: ReactorResources,
     ) -> Result<Self, StartError> {
-        let accept = Arc::new(accept);
         let state = Arc::new(
             ReactorState::new(config, copy_reason).map_err(|cause| StartError::Worker(cause.into()))?,
         );
@@ -151,7 +150,7 @@ impl Reactor {
             let worker = WorkerThread {
                 index,
                 state: Arc::clone(&state),
-                accept: Arc::clone(&accept),
+                accept: Arc::clone(accept),
                 started: Some(started.clone()),
                 _end: end.clone(),
             };

@@ -233,8 +233,8 @@ fn helper_is_refused_a_ring() {
     drop(server);
 
     let config = ReactorConfig { transport: TransportMode::IoUring, ..ReactorConfig::default() };
-    let accept = TestAccept(Arc::default());
-    let Err(StartError::IoUring(cause)) = Reactor::spawn_waiting(accept, ReactorResources::new(config))
+    let accept = Arc::new(TestAccept(Arc::default()));
+    let Err(StartError::IoUring(cause)) = Reactor::spawn_waiting(&accept, ReactorResources::new(config))
     else {
         panic!("started")
     };

@@ -126,7 +126,8 @@ impl Server {
         let world = Arc::new(World::default());
         let listener = Listener::bind(ListenerConfig::new(&path)).unwrap();
         let reactor =
-            Reactor::spawn_waiting(TestAccept(Arc::clone(&world)), ReactorResources::new(config)).unwrap();
+            Reactor::spawn_waiting(&Arc::new(TestAccept(Arc::clone(&world))), ReactorResources::new(config))
+                .unwrap();
         reactor.set_listener(listener);
         Self { reactor, path, world, _directory: None }
     }
@@ -250,7 +251,7 @@ const GREEDY: CallerId = CallerId(1);
 impl Accept for TestAccept {
     type Protocol = TestProtocol;
 
-    fn accept(&self, socket: BorrowedFd<'_>, waker: &Waker, _: Instant) -> TestProtocol {
+    fn accept(self: &Arc<Self>, socket: BorrowedFd<'_>, waker: &Waker, _: Instant) -> TestProtocol {
         let peer = rustix::net::sockopt::socket_peercred(socket).unwrap();
         assert_eq!(peer.pid, rustix::process::getpid());
         let mut wakers = self.0.wakers.lock().unwrap();
