@@ -58,6 +58,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use error::{AppError, EXIT_INTERNAL};
+use pods_api_base::util::blocking::Blocking;
+use pods_api_base::util::causes::with_causes;
+use pods_api_base::util::lifecycle::StopSignals;
+use pods_api_base::util::supervisor;
+use pods_api_cli::cli::EXIT_USAGE;
+use pods_api_core::pod::NodeName;
+use pods_api_sources::source::kernel;
 use server::Server;
 use server_policy::ServerPolicy;
 use start::StartedParts;
@@ -65,14 +72,7 @@ use telemetry::LogOutput;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
-use crate::cli::EXIT_USAGE;
 use crate::config::{self, Config, ConfigError, ServeArgs, StandbyArgs};
-use crate::pod::NodeName;
-use crate::source::kernel;
-use crate::util::blocking::Blocking;
-use crate::util::causes::with_causes;
-use crate::util::lifecycle::StopSignals;
-use crate::util::supervisor;
 
 /// How often the server checks its sockets.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,13 +85,13 @@ const MAX_STOP_TIME: Duration = Duration::from_secs(5);
 
 /// Serves until SIGTERM or SIGINT, and then lets calls end. Prints an error that ends the server.
 #[must_use]
-pub fn serve(args: ServeArgs) -> ExitCode {
+pub(crate) fn serve(args: ServeArgs) -> ExitCode {
     execute(args.check, args.validate(), run)
 }
 
 /// Forwards the requests of moved agents whenever no server listens, until SIGTERM or SIGINT.
 #[must_use]
-pub fn standby(args: StandbyArgs) -> ExitCode {
+pub(crate) fn standby(args: StandbyArgs) -> ExitCode {
     let unknown = args.unknown.clone();
     execute(args.server.check, args.validate(), async |config, log| standby::run(config, log, &unknown).await)
 }
@@ -180,7 +180,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
 
     // This must precede the first read of a file in the state directory.
     if let Some(directory) = &config.state_directory {
-        crate::state::keep_files_of(directory);
+        pods_api_core::state::keep_files_of(directory);
     }
 
     // This precedes all other work, so that a server that cannot replace a running one fails immediately and

@@ -15,8 +15,8 @@ mod validate;
 
 pub(crate) use environment::unknown_variables;
 pub(crate) use error::ConfigError;
-pub use flags::ServeArgs;
-pub use standby::StandbyArgs;
+pub(crate) use flags::ServeArgs;
+pub(crate) use standby::StandbyArgs;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -24,11 +24,11 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::access::{Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
-use crate::cgroup::path::CgroupRoot;
-use crate::net::transport::{ListenerConfig, SocketGroup, TransportMode};
-use crate::pod::{Snapshot, SourceId};
-use crate::source::kernel::EbpfConfig;
+use pods_api_base::net::transport::{ListenerConfig, SocketGroup, TransportMode};
+use pods_api_core::access::{Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
+use pods_api_core::cgroup::path::CgroupRoot;
+use pods_api_core::pod::{Snapshot, SourceId};
+use pods_api_sources::source::kernel::EbpfConfig;
 
 /// The validated configuration of the server. All paths are absolute.
 #[derive(Debug, Clone)]

@@ -8,12 +8,12 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, Parser, Subcommand};
+use pods_api_base::util::commit::set_commit;
+use pods_api_cli::cli;
+use pods_api_cli::cli::EXIT_USAGE;
 
 use crate::app;
-use crate::cli;
-use crate::cli::EXIT_USAGE;
 use crate::config::{ServeArgs, StandbyArgs};
-use crate::util::commit::set_commit;
 
 const EXAMPLES: &str = "\
 On a Kubernetes node, as root:

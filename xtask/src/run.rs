@@ -86,7 +86,8 @@ pub(crate) fn build() -> Result<PathBuf> {
     if !binary.exists() {
         say("building pods-api; the first time, this takes some minutes");
     }
-    run(cargo().args(["build", "--package", "pods-api", "--bin", "pods-api"]))?;
+    // With the feature of the tests, cargo compiles the server once for both.
+    run(cargo().args(["build", "--package", "pods-api", "--bin", "pods-api", "--features", "testing"]))?;
     Ok(binary)
 }
 

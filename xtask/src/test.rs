@@ -219,7 +219,8 @@ pub(crate) fn run_with_sanitizer() -> Result<()> {
     tests.env("ASAN_OPTIONS", "detect_leaks=0");
     tests.args([
         "test",
-        "--package=pods-api",
+        "--package=pods-api-base",
+        "--package=pods-api-core",
         "--lib",
         "--target=host-tuple",
         "--",

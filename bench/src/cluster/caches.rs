@@ -2,7 +2,7 @@
 //! an informer of client-go at the API server. Each measurement is a new process of the program in
 //! `bench/caches`.
 
-use pods_api::wire::testing::plausible_json;
+use pods_api_base::wire::testing::plausible_json;
 use pods_api_testnode::{Component, TestNode};
 use serde_json::json;
 

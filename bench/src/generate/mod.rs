@@ -6,8 +6,8 @@ mod template;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use pods_api::wire::PodView;
-use pods_api::wire::testing::{encode, plausible_json};
+use pods_api_base::wire::PodView;
+use pods_api_base::wire::testing::{encode, plausible_json};
 use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 use serde_json::{Value, json};

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use ::tonic::Code;
 use bytes::Bytes;
-use pods_api::source::manifest::{Origin, decode};
-use pods_api::wire::PodEdit;
+use pods_api_base::wire::PodEdit;
+use pods_api_sources::source::manifest::{Origin, decode};
 
 use super::watchers::Watchers;
 use super::*;

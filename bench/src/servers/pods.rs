@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
-use pods_api::pod::Update;
+use pods_api_core::pod::Update;
 use tokio::sync::broadcast;
 
 /// Events that may wait for a slow watch, like the default of pods-api.

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pods_api::pod::testing::StatusHistory;
+use pods_api_core::pod::testing::StatusHistory;
 use pods_api_testnode::TestNode;
 use tokio::runtime::Runtime;
 use tokio::time::sleep;

@@ -1,10 +1,10 @@
 //! The parts of a pod that must be the same at the API server and at every client.
 //!
-//! `pods-api/src/cli/compare/rules.rs` has the reasons why the others can differ.
+//! `pods-api/cli/src/cli/compare/rules.rs` has the reasons why the others can differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pods_api::wire::{encode_pod, parse_json};
+use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 use serde_json::{Value, json};

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api::cgroup::path::{CgroupRoot, MAX_PATH_BYTES, PodPath};
+use pods_api_core::cgroup::path::{CgroupRoot, MAX_PATH_BYTES, PodPath};
 
 fuzz_target!(|input: (&str, &str, &str)| {
     let (path, root, below) = input;

@@ -4,11 +4,12 @@
 
 use std::time::Instant;
 
+use pods_api_base::util::durations::format_age;
+use pods_api_core::access::{Entry, EntryEffect, UsageSource, UsageTotals, lacks_peer_pidfd};
+use pods_api_core::service::{CheckState, ReadinessCheck, Service};
+use pods_api_sources::source::kernel::KernelView;
+
 use super::status_view::{check, with_problems};
-use crate::access::{Entry, EntryEffect, UsageSource, UsageTotals, lacks_peer_pidfd};
-use crate::service::{CheckState, ReadinessCheck, Service};
-use crate::source::kernel::KernelView;
-use crate::util::durations::format_age;
 
 /// Who reads the check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,12 +22,11 @@ use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use pods_api_base::util::supervisor::spawn_thread;
+use pods_api_core::service::{CheckState, ReadinessCheck, ReportStatus};
 use prometheus_client::registry::Registry;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-
-use crate::service::{CheckState, ReadinessCheck, ReportStatus};
-use crate::util::supervisor::spawn_thread;
 
 /// The most connections at the same time. The clients are probes, Prometheus and people, so there are only a
 /// few.

@@ -5,20 +5,22 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use kube_client::Client;
+use pods_api_base::util::causes::with_causes;
+use pods_api_base::util::lock;
+use pods_api_core::apiserver::connector::AnonymousConnector;
+use pods_api_core::apiserver::credentials::{
+    Credentials, CredentialsError, Discovery, on_credentials_thread,
+};
+use pods_api_core::apiserver::{Connect, ConnectError, HealthMonitor};
+use pods_api_core::pod::{ArcCell, NodeName, SourceId};
+use pods_api_core::state::SavedPods;
+use pods_api_kubernetes::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::AppError;
-use crate::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
-use crate::apiserver::connector::AnonymousConnector;
-use crate::apiserver::credentials::{Credentials, CredentialsError, Discovery, on_credentials_thread};
-use crate::apiserver::{Connect, ConnectError, HealthMonitor};
 use crate::config::Config;
-use crate::pod::{ArcCell, NodeName, SourceId};
-use crate::state::SavedPods;
-use crate::util::causes::with_causes;
-use crate::util::lock;
 
 /// Longer than a credential plugin may run.
 const READ_TIMEOUT: Duration = Duration::from_secs(70);

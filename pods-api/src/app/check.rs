@@ -4,13 +4,14 @@ use std::io::{self, Write as _};
 use std::net::{IpAddr, UdpSocket};
 use std::process::ExitCode;
 
+use pods_api_cli::cli::EXIT_USAGE;
+use pods_api_core::access::{Entries, lacks_peer_pidfd};
+use pods_api_sources::source::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
+
 use super::entries::EntryReader;
 use super::fail;
-use crate::access::{Entries, lacks_peer_pidfd};
 use crate::app::privileges::may_set_group;
-use crate::cli::EXIT_USAGE;
 use crate::config::{self, Config, ConfigError};
-use crate::source::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
 
 /// Describes settings that do not work as they seem to, anywhere or with this kernel.
 pub(super) fn remarks(config: &Config) -> Vec<String> {

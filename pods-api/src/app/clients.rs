@@ -5,6 +5,14 @@ use std::os::fd::AsFd as _;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use pods_api_base::net::transport::{Listener, Reactor, ReactorConfig, ReactorResources, ShutdownOutcome};
+use pods_api_base::util::blocking::Blocking;
+use pods_api_core::access::{Grant, Identify, Identity, Shares};
+use pods_api_core::api::grpc::GrpcServer;
+use pods_api_core::pod::{Pid, PodUid};
+use pods_api_core::service::{RefusalLog, Service};
+use pods_api_core::watch::Hub;
+use pods_api_sources::source::kernel::{ContainerThread, Locator};
 use rustix::process::{PidfdFlags, getpid, pidfd_open};
 use tonic::service::Routes;
 use tracing::warn;
@@ -19,15 +27,7 @@ use super::privileges::with_own_user_limits;
 use super::reflection::with_reflection;
 use super::sockets::{Listeners, NamedSockets};
 use super::watchdog::WatchedThread;
-use crate::access::{Grant, Identify, Identity, Shares};
-use crate::api::grpc::GrpcServer;
 use crate::config::Config;
-use crate::net::transport::{Listener, Reactor, ReactorConfig, ReactorResources, ShutdownOutcome};
-use crate::pod::{Pid, PodUid};
-use crate::service::{RefusalLog, Service};
-use crate::source::kernel::{ContainerThread, Locator};
-use crate::util::blocking::Blocking;
-use crate::watch::Hub;
 
 /// How long calls may take to end after a stop signal.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,11 +3,10 @@
 
 use std::path::Path;
 
+use pods_api_core::apiserver::clock;
+use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_core::state::{BackgroundFile, boot_id};
 use serde::{Deserialize, Serialize};
-
-use crate::apiserver::clock;
-use crate::service::{CheckState, ReadinessCheck};
-use crate::state::{BackgroundFile, boot_id};
 
 const FILE: &str = "cluster-clock";
 /// Half of what the API server tolerates in a token.

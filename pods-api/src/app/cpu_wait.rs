@@ -9,9 +9,10 @@ use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use pods_api_base::util::durations::format_age;
+use pods_api_base::util::lock;
+
 use super::health::is_service_of_systemd;
-use crate::util::durations::format_age;
-use crate::util::lock;
 
 const READING_INTERVAL: Duration = Duration::from_secs(60);
 /// The advice covers the time since the oldest of these readings, so that an earlier rest does not hide a

@@ -1,8 +1,8 @@
 //! The checks that show what the server could not decode, and what its schema lacks.
 
-use crate::pod::{StoreStats, Undecodable};
-use crate::service::{CheckState, ReadinessCheck};
-use crate::source::cri::RuntimeStatus;
+use pods_api_core::pod::{StoreStats, Undecodable};
+use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_sources::source::cri::RuntimeStatus;
 
 /// Returns the check, which is degraded while pods are affected. `None` if nothing has failed since the
 /// start.

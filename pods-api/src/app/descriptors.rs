@@ -1,13 +1,13 @@
 //! The limit of open files (RLIMIT_NOFILE). Clients must not use up the file descriptors that the server
 //! needs to read manifests and to connect to its sources.
 
+use pods_api_base::net::transport::MAX_UNREAD_SOCKETS;
+use pods_api_core::access::{ResourceLimits, Shares};
+use pods_api_kubernetes::api::kubernetes::max_new_connections;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::access::{ResourceLimits, Shares};
-use crate::api::kubernetes::max_new_connections;
 use crate::app::admin;
 use crate::config::Config;
-use crate::net::transport::MAX_UNREAD_SOCKETS;
 
 /// File descriptors for the server itself, which uses about 60, and for 64 connections that it is about to
 /// reject.

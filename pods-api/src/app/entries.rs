@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use pods_api_base::util::blocking::Blocking;
+use pods_api_core::access::{CurrentEntries, Entries, EntryEffect, Policy};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use self::directory::DirectoryContent;
-use crate::access::{CurrentEntries, Entries, EntryEffect, Policy};
-use crate::util::blocking::Blocking;
 
 /// How long the caller waits for one read. A slower one goes on, and a later call takes its result.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

@@ -4,14 +4,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::api::kubernetes::CertificateError;
-use crate::apiserver::credentials::{CredentialsError, NodeNameError};
+use pods_api_base::net::transport::{BindError, StartError};
+use pods_api_cli::cli::EXIT_USAGE;
+use pods_api_core::apiserver::credentials::{CredentialsError, NodeNameError};
+use pods_api_core::pod::NodeName;
+use pods_api_kubernetes::api::kubernetes::CertificateError;
+use pods_api_sources::source::kernel::EbpfUnavailable;
+
 use crate::app::privileges::PrivilegesError;
-use crate::cli::EXIT_USAGE;
 use crate::config::ConfigError;
-use crate::net::transport::{BindError, StartError};
-use crate::pod::NodeName;
-use crate::source::kernel::EbpfUnavailable;
 
 /// The exit code for an internal failure.
 pub(super) const EXIT_INTERNAL: u8 = 70;
@@ -30,7 +31,7 @@ pub(super) enum AppError {
     Admin { address: SocketAddr, source: io::Error },
     /// A task has ended without which the server would show outdated pods or not answer.
     #[error("internal failure; please report this with the log")]
-    Task(#[from] crate::util::supervisor::TaskFailure),
+    Task(#[from] pods_api_base::util::supervisor::TaskFailure),
     /// The eBPF programs are required and cannot be loaded.
     #[error("--ebpf require: {0}")]
     Ebpf(EbpfUnavailable),

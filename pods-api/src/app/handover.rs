@@ -37,8 +37,9 @@ pub(super) mod outgoing;
 
 use std::path::PathBuf;
 
+use pods_api_core::service::{CheckState, ServerStatus};
+
 use crate::config::Config;
-use crate::service::{CheckState, ServerStatus};
 
 /// The socket of the handover. `None` without a state directory, or if clients mount a directory that
 /// contains it.

@@ -13,12 +13,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use pods_api_base::net::transport::{Listener, ListenerConfig, OtherServer, Reactor, SocketOwner};
+use pods_api_base::util::causes::with_causes;
+use pods_api_base::util::lock;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use tracing::{info, warn};
-
-use crate::net::transport::{Listener, ListenerConfig, OtherServer, Reactor, SocketOwner};
-use crate::util::causes::with_causes;
-use crate::util::lock;
 
 /// How long the path must be without another server before pods-api binds it. A kubelet restarts within
 /// seconds. After a failure to bind, the server retries after the same time.

@@ -3,19 +3,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use pods_api_base::net::tcp_port::TcpPort;
+use pods_api_base::util::causes::with_causes;
+use pods_api_core::service::{CheckState, ReadinessCheck, Service};
+use pods_api_core::state::AUTHORITY_DIRECTORY;
+use pods_api_kubernetes::api::kubernetes::{
+    CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
+};
+use pods_api_kubernetes::proxy::AgentProxy;
+
 use super::AppError;
 use super::api_server::ApiServerAccess;
 use super::node::LocalNode;
 use super::own_socket::OwnSocket;
-use crate::api::kubernetes::{
-    CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
-};
 use crate::config::{Config, KubernetesTls};
-use crate::net::tcp_port::TcpPort;
-use crate::proxy::AgentProxy;
-use crate::service::{CheckState, ReadinessCheck, Service};
-use crate::state::AUTHORITY_DIRECTORY;
-use crate::util::causes::with_causes;
 
 /// The running server. Dropping it stops the server.
 #[derive(Debug)]

@@ -6,11 +6,12 @@
 
 use std::sync::Arc;
 
+use pods_api_base::util::cache_budget::CacheBudget;
+use pods_api_base::util::memory::{ListLimit, MIB, MemoryLimit, MemoryUse};
+use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_sources::source::kernel::{CgroupLimit, MemoryCgroup};
+
 use super::health::is_service_of_systemd;
-use crate::service::{CheckState, ReadinessCheck};
-use crate::source::kernel::{CgroupLimit, MemoryCgroup};
-use crate::util::cache_budget::CacheBudget;
-use crate::util::memory::{ListLimit, MIB, MemoryLimit, MemoryUse};
 
 const POD_SETTING: &str = "resources.limits.memory";
 const MACHINE_SETTING: &str = "the memory of this machine";

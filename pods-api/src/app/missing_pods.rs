@@ -5,14 +5,15 @@ use std::collections::HashSet;
 use std::mem;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use pods_api_base::net::transport::Reactor;
+use pods_api_base::util::lock;
+use pods_api_core::access::Policy;
+use pods_api_core::pod::{ChangeKind, EventSink, PodChange, Snapshot, Tombstones};
+use pods_api_core::state::BackgroundFile;
+use pods_api_sources::source::kernel::KernelView;
+
 use super::node::LocalNode;
-use crate::access::Policy;
 use crate::config::Config;
-use crate::net::transport::Reactor;
-use crate::pod::{ChangeKind, EventSink, PodChange, Snapshot, Tombstones};
-use crate::source::kernel::KernelView;
-use crate::state::BackgroundFile;
-use crate::util::lock;
 
 /// A JSON list with the UID and the account of each deleted pod that may still run.
 const FILE: &str = "deleted-pods";

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use pods_api_base::net::transport::{Listener, OtherServer};
+use pods_api_core::apiserver::credentials::{Credentials, Discovery, host_name, node_name};
+use pods_api_core::objects::ClusterObjects;
+use pods_api_core::pod::{ClusterFacts, NodeName, PodPool, SourceId};
+use pods_api_core::state::{SavedPods, SecretsOwner};
+use pods_api_sources::source::manifest::{ManifestLocation, find_manifests};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::AppError;
 use super::api_server::{ApiServerAccess, is_demanded};
 use super::node_name::{CorrectedName, NameCheck, SavedName};
-use crate::apiserver::credentials::{Credentials, Discovery, host_name, node_name};
 use crate::config::Config;
-use crate::net::transport::{Listener, OtherServer};
-use crate::objects::ClusterObjects;
-use crate::pod::{ClusterFacts, NodeName, PodPool, SourceId};
-use crate::source::manifest::{ManifestLocation, find_manifests};
-use crate::state::{SavedPods, SecretsOwner};
 
 /// The node that this server runs on.
 pub(super) struct LocalNode {

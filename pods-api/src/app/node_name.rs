@@ -8,15 +8,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use kube_client::Client;
+use pods_api_base::util::blocking::Blocking;
+use pods_api_core::apiserver::Connect;
+use pods_api_core::apiserver::credentials::{ask_node_name, host_name};
+use pods_api_core::pod::NodeName;
+use pods_api_core::state::{load_node_name, save_node_name};
 use tracing::{debug, warn};
 
 use super::api_server::ApiServerAccess;
-use crate::apiserver::Connect;
-use crate::apiserver::credentials::{ask_node_name, host_name};
 use crate::config::Config;
-use crate::pod::NodeName;
-use crate::state::{load_node_name, save_node_name};
-use crate::util::blocking::Blocking;
 
 /// The node's real name, once the server should end so that systemd starts it again. Set by the source of the
 /// API server, and read by the control thread.

@@ -2,6 +2,13 @@
 
 use std::sync::Arc;
 
+use pods_api_base::util::supervisor::supervised;
+use pods_api_core::apiserver::HealthMonitor;
+use pods_api_core::objects::pod_namespaces::PodSources;
+use pods_api_core::objects::{ClusterObjects, ObjectKind};
+use pods_api_core::pod::{ArcCell, ClusterFacts, NodeName};
+use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_core::watch::MetadataHub;
 use pods_api_proto::podsapi::v1::kind_status::State;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -13,13 +20,6 @@ use super::kubernetes::TcpAddresses;
 use super::memory::list_limit;
 use super::node::LocalNode;
 use super::pipeline::Pipeline;
-use crate::apiserver::HealthMonitor;
-use crate::objects::pod_namespaces::PodSources;
-use crate::objects::{ClusterObjects, ObjectKind};
-use crate::pod::{ArcCell, ClusterFacts, NodeName};
-use crate::service::{CheckState, ReadinessCheck};
-use crate::util::supervisor::supervised;
-use crate::watch::MetadataHub;
 
 /// The cache, and its tasks once they have started. Dropping this ends them.
 pub(super) struct ObjectTasks {

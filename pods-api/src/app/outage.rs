@@ -3,9 +3,9 @@
 //! The libraries report that readiness can be outdated while this check is degraded, or while no source has
 //! the kubelet's reports.
 
-use crate::pod::Snapshot;
-use crate::pod::outage::{MissingReport, OutageReport};
-use crate::service::{CheckState, ReadinessCheck};
+use pods_api_core::pod::Snapshot;
+use pods_api_core::pod::outage::{MissingReport, OutageReport};
+use pods_api_core::service::{CheckState, ReadinessCheck};
 
 /// The most static pods that the check names.
 const MAX_NAMED: usize = 10;

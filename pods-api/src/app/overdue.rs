@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::pod::SourceId;
-use crate::util::durations::format_age;
+use pods_api_base::util::durations::format_age;
+use pods_api_core::pod::SourceId;
 
 /// A stall of a disk that is shorter harms nobody.
 const MAX_WRITE_TIME: Duration = Duration::from_secs(10);

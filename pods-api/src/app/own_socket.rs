@@ -6,11 +6,10 @@
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use pods_api_base::net::transport::{BindError, Rebound};
+use pods_api_base::util::causes::with_causes;
+use pods_api_base::util::lock;
 use tracing::{error, info, warn};
-
-use crate::net::transport::{BindError, Rebound};
-use crate::util::causes::with_causes;
-use crate::util::lock;
 
 /// The socket, and why clients cannot find it at the moment.
 #[derive(Debug)]

@@ -3,20 +3,23 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use pods_api_base::util::lock;
+use pods_api_core::access::Shares;
+use pods_api_core::objects::ClusterObjects;
+use pods_api_core::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
+use pods_api_core::service::OpenLists;
+use pods_api_core::state::{RevisionMark, SaverWaker};
+use pods_api_core::watch::Hub;
+use pods_api_kubernetes::api::kubernetes::PodTimeline;
+use pods_api_sources::source::kernel::{
+    KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup,
+};
+
 use super::AppError;
 use super::missing_pods::MissingPods;
 use super::node::LocalNode;
 use super::sources::RunningSources;
-use crate::access::Shares;
-use crate::api::kubernetes::PodTimeline;
 use crate::config::Config;
-use crate::objects::ClusterObjects;
-use crate::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
-use crate::service::OpenLists;
-use crate::source::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup};
-use crate::state::{RevisionMark, SaverWaker};
-use crate::util::lock;
-use crate::watch::Hub;
 
 /// How long a new static pod waits until another source shows the UID that the kubelet gave it.
 const STATIC_UID_WAIT: Duration = Duration::from_secs(5);

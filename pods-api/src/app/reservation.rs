@@ -1,22 +1,22 @@
 //! The thread `reservation`, which reads the CPU request and decides in each period whether the threads of calls
-//! and exits run first. Also the check `reservation`. See [`crate::util::reservation`].
+//! and exits run first. Also the check `reservation`. See [`pods_api_base::util::reservation`].
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use pods_api_base::util::reservation::{
+    self, Allowance, Decision, Millicores, PERIOD, Reading, Refusal, ReservedThreads, process_cpu_time,
+};
+use pods_api_base::util::supervisor::spawn_thread;
+use pods_api_base::util::{lock, small_file};
+use pods_api_core::service::{CheckState, ReadinessCheck};
 use rustix::io::Errno;
 use rustix::thread::{CapabilitySet, capabilities, sched_getaffinity};
 use tracing::info;
 
 use super::status_view::check;
-use crate::service::{CheckState, ReadinessCheck};
-use crate::util::reservation::{
-    self, Allowance, Decision, Millicores, PERIOD, Reading, Refusal, ReservedThreads, process_cpu_time,
-};
-use crate::util::supervisor::spawn_thread;
-use crate::util::{lock, small_file};
 
 /// What the thread `reservation` has last decided.
 pub(super) struct CpuReservation {

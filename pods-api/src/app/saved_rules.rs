@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::access::{AccountName, Entries, Policy, Rule};
-use crate::api::kubernetes::network::update_file;
+use pods_api_core::access::{AccountName, Entries, Policy, Rule};
+use pods_api_core::state::BackgroundFile;
+use pods_api_kubernetes::api::kubernetes::network::update_file;
+
 use crate::config::Config;
-use crate::state::BackgroundFile;
 
 const FILE: &str = "ruled-callers";
 

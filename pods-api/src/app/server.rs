@@ -4,6 +4,12 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use futures_util::future::{join, join3};
+use pods_api_base::net::transport::Listener;
+use pods_api_base::util::blocking::Blocking;
+use pods_api_base::util::cache_budget::CacheBudget;
+use pods_api_base::util::supervisor::{self, supervised};
+use pods_api_core::pod::idle::SWEEP_INTERVAL;
+use pods_api_core::state;
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
@@ -22,12 +28,6 @@ use super::stage::{SharedStage, Stage};
 use super::status_view::StatusView;
 use super::{AppError, CHECK_INTERVAL, READINESS_INTERVAL, clock, every};
 use crate::config::Config;
-use crate::net::transport::Listener;
-use crate::pod::idle::SWEEP_INTERVAL;
-use crate::state;
-use crate::util::blocking::Blocking;
-use crate::util::cache_budget::CacheBudget;
-use crate::util::supervisor::{self, supervised};
 
 /// All running parts.
 pub(super) struct Server<'a> {

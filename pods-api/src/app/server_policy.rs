@@ -3,6 +3,9 @@
 
 use std::time::Duration;
 
+use pods_api_base::util::blocking::Blocking;
+use pods_api_core::access::Entries;
+use pods_api_core::state::BackgroundFile;
 use tokio::time::timeout;
 use tracing::info;
 
@@ -10,10 +13,7 @@ use super::clients::ClientServer;
 use super::entries::EntryReader;
 use super::saved_rules::SavedRules;
 use super::{AppError, CHECK_INTERVAL, every};
-use crate::access::Entries;
 use crate::config::Config;
-use crate::state::BackgroundFile;
-use crate::util::blocking::Blocking;
 
 /// A JSON object with the account that each file of an entry has last named. With it, a file that is broken
 /// still denies its account after a restart.

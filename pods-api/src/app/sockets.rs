@@ -9,12 +9,13 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
+use pods_api_base::net::tcp_port::TcpPort;
+use pods_api_base::net::transport::{BindError, Listener};
+use pods_api_core::access::lacks_peer_pidfd;
+
 use super::pipeline::Pipeline;
 use super::{AppError, admin};
-use crate::access::lacks_peer_pidfd;
 use crate::config::Config;
-use crate::net::tcp_port::TcpPort;
-use crate::net::transport::{BindError, Listener};
 
 /// Listening sockets by their names.
 pub(super) type NamedSockets = BTreeMap<String, OwnedFd>;

@@ -2,15 +2,16 @@
 
 use std::time::Instant;
 
+use pods_api_core::pod::{PodStore, SourceId, shows_running_container};
+use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_sources::source::apiserver::ApiServerReport;
+use pods_api_sources::source::cri::{RuntimeStatus, socket_setting};
+use pods_api_sources::source::kubelet::{UpstreamLink, UpstreamReport};
+use pods_api_sources::source::manifest::ManifestReport;
+
 use super::overdue;
 use super::sources::SourceReports;
 use super::status_view::{UNTIL_RESTART, check, with_problems};
-use crate::pod::{PodStore, SourceId, shows_running_container};
-use crate::service::{CheckState, ReadinessCheck};
-use crate::source::apiserver::ApiServerReport;
-use crate::source::cri::{RuntimeStatus, socket_setting};
-use crate::source::kubelet::{UpstreamLink, UpstreamReport};
-use crate::source::manifest::ManifestReport;
 
 /// What all checks of one report are based on.
 struct SourceChecks<'a> {

@@ -5,22 +5,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use pods_api_base::util::lifecycle::AsyncThread;
+use pods_api_base::util::memory::ListLimit;
+use pods_api_base::wire::PodView;
+use pods_api_core::apiserver::Identity;
+use pods_api_core::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
+use pods_api_core::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
+use pods_api_sources::source::apiserver::{self, ApiServerConfig, ApiServerReport};
+use pods_api_sources::source::cri::{NodeView, RuntimeConfig, RuntimeSource, RuntimeStatus};
+use pods_api_sources::source::kernel::KernelView;
+use pods_api_sources::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamLink, UpstreamReport};
+use pods_api_sources::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
+use pods_api_sources::source::{SourceHandle, prober};
+
 use super::AppError;
 use super::api_server::ApiServerAddress;
 use super::node::LocalNode;
-use crate::apiserver::Identity;
 use crate::config::Config;
-use crate::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
-use crate::source::apiserver::{self, ApiServerConfig, ApiServerReport};
-use crate::source::cri::{NodeView, RuntimeConfig, RuntimeSource, RuntimeStatus};
-use crate::source::kernel::KernelView;
-use crate::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamLink, UpstreamReport};
-use crate::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
-use crate::source::{SourceHandle, prober};
-use crate::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
-use crate::util::lifecycle::AsyncThread;
-use crate::util::memory::ListLimit;
-use crate::wire::PodView;
 
 /// If the container runtime does not answer, the server starts after this time with the status from other
 /// sources.

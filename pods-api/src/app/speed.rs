@@ -2,11 +2,11 @@
 //!
 //! It has the form of a check, so every version of `doctor` shows it. It never fails.
 
-use crate::api::grpc::RequestCounters;
-use crate::api::kubernetes::KubernetesRequestCounters;
-use crate::pod::StoreStats;
-use crate::service::{CheckState, ReadinessCheck};
-use crate::util::histogram::RecordedDurations;
+use pods_api_base::util::histogram::RecordedDurations;
+use pods_api_core::api::grpc::RequestCounters;
+use pods_api_core::pod::StoreStats;
+use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_kubernetes::api::kubernetes::KubernetesRequestCounters;
 
 /// Returns the check, with a line for each kind of call that has occurred, one for exits, and then `advice`.
 pub(super) fn check(

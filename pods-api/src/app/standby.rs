@@ -16,6 +16,16 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use pods_api_base::util::blocking::Blocking;
+use pods_api_base::util::causes::with_causes;
+use pods_api_base::util::lifecycle::StopSignals;
+use pods_api_base::util::supervisor::{self, supervised};
+use pods_api_core::access::Policy;
+use pods_api_core::apiserver::Identity;
+use pods_api_core::state::{self, AUTHORITY_DIRECTORY};
+use pods_api_kubernetes::api::kubernetes::CertificateAuthority;
+use pods_api_kubernetes::api::kubernetes::network::StandbyConnections;
+use pods_api_kubernetes::proxy::AgentProxy;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -33,17 +43,7 @@ use super::privileges::{self, PrivilegedWork};
 use super::stage::{SharedStage, Stage};
 use super::telemetry::LogOutput;
 use super::{AppError, CHECK_INTERVAL, admin, descriptors, saved_rules};
-use crate::access::Policy;
-use crate::api::kubernetes::CertificateAuthority;
-use crate::api::kubernetes::network::StandbyConnections;
-use crate::apiserver::Identity;
 use crate::config::{Config, KubernetesTls};
-use crate::proxy::AgentProxy;
-use crate::state::{self, AUTHORITY_DIRECTORY};
-use crate::util::blocking::Blocking;
-use crate::util::causes::with_causes;
-use crate::util::lifecycle::StopSignals;
-use crate::util::supervisor::{self, supervised};
 
 /// How often the standby looks for the server while that serves.
 const REST_INTERVAL: Duration = Duration::from_secs(15);
@@ -128,7 +128,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
         failure: None,
     };
     let mut listeners = StandbyListeners::new(tls);
-    crate::util::scheduling::ask_for_short_slice();
+    pods_api_base::util::scheduling::ask_for_short_slice();
     standby.serve_until(signal, &mut listeners, &mut contact, &status).await?;
 
     supervisor::expect_ends();

@@ -7,6 +7,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pods_api_base::net::transport::ReactorResources;
+use pods_api_base::util::blocking::Blocking;
+use pods_api_base::util::supervisor;
+use pods_api_core::access::Shares;
+use pods_api_kubernetes::api::kubernetes::NetworkAddress;
+use pods_api_sources::source::kernel::{self, EbpfState, KernelPrograms};
 use tokio::time::timeout;
 
 use super::admin::{self, AdminThread};
@@ -24,13 +30,7 @@ use super::status_view::StatusView;
 use super::telemetry::LogOutput;
 use super::watchdog::Watchdog;
 use super::{AppError, clock, descriptors, start_threads};
-use crate::access::Shares;
-use crate::api::kubernetes::NetworkAddress;
 use crate::config::Config;
-use crate::net::transport::ReactorResources;
-use crate::source::kernel::{self, EbpfState, KernelPrograms};
-use crate::util::blocking::Blocking;
-use crate::util::supervisor;
 
 /// How long clients wait after a restart under systemd, before their calls fail because the server is not
 /// ready. Longer than the server waits for a container runtime.

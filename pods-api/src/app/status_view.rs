@@ -4,6 +4,15 @@
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use pods_api_base::net::transport::{ReactorMonitor, ReactorStatus};
+use pods_api_base::util::cache_budget::CacheBudget;
+use pods_api_base::util::commit::commit;
+use pods_api_base::util::memory::MemoryUse;
+use pods_api_core::api::grpc::GrpcServer;
+use pods_api_core::objects::ClusterObjects;
+use pods_api_core::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
+use pods_api_core::state::{SaveReport, oldest_write};
+use pods_api_sources::source::kernel::{EbpfState, EbpfUnavailable, KernelView, MemoryCgroup};
 use prometheus_client::registry::Registry;
 
 use super::access_check::{self, Audience};
@@ -21,17 +30,8 @@ use super::source_checks;
 use super::sources::SourceReports;
 use super::speed;
 use super::stage::{SharedStage, Stage};
-use crate::api::grpc::GrpcServer;
 use crate::app::metrics;
 use crate::app::telemetry::LogOutput;
-use crate::net::transport::{ReactorMonitor, ReactorStatus};
-use crate::objects::ClusterObjects;
-use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
-use crate::source::kernel::{EbpfState, EbpfUnavailable, KernelView, MemoryCgroup};
-use crate::state::{SaveReport, oldest_write};
-use crate::util::cache_budget::CacheBudget;
-use crate::util::commit::commit;
-use crate::util::memory::MemoryUse;
 
 /// Follows a finding that the server does not check again.
 pub(super) const UNTIL_RESTART: &str = "(checked only at the start)";

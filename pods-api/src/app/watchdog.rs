@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
+use pods_api_base::net::tcp_port::TcpPort;
+use pods_api_base::util::blocking::Blocking;
+use pods_api_base::util::supervisor::spawn_thread;
 use procfs::process::Process;
 use tokio::runtime::Handle;
 
 use super::error::{AppError, EXIT_INTERNAL};
-use crate::net::tcp_port::TcpPort;
-use crate::util::blocking::Blocking;
-use crate::util::supervisor::spawn_thread;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 

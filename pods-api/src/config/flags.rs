@@ -6,17 +6,17 @@ use std::path::PathBuf;
 
 use clap::builder::TypedValueParser as _;
 use clap::{ArgAction, Args};
+use pods_api_base::net::transport::{SocketGroup, TransportMode};
+use pods_api_base::util::defaults::DEFAULT_SOCKET;
+use pods_api_cli::cli::socket_parser;
+use pods_api_core::access::{Rule, Scope};
+use pods_api_core::cgroup::path::CgroupRoot;
+use pods_api_sources::source::kernel::EbpfMode;
 
 use super::parse::{
     parse_cgroup_root, parse_memory_limit, parse_mode, parse_node_address, parse_port, parse_ring_size,
     parse_rule,
 };
-use crate::access::{Rule, Scope};
-use crate::cgroup::path::CgroupRoot;
-use crate::cli::socket_parser;
-use crate::net::transport::{SocketGroup, TransportMode};
-use crate::source::kernel::EbpfMode;
-use crate::util::defaults::DEFAULT_SOCKET;
 
 // The headings of `--help`.
 const SOURCES: &str = "Sources of pods";
@@ -26,7 +26,7 @@ const OPERATION: &str = "Operation";
 
 /// The flags of `pods-api serve`.
 #[derive(Debug, Clone, Args)]
-pub struct ServeArgs {
+pub(crate) struct ServeArgs {
     /// UNIX socket of the server. Clients in pods mount its directory, not the file
     #[arg(long, env = "PODS_API_SOCKET", default_value = DEFAULT_SOCKET, value_name = "PATH",
           value_parser = socket_parser())]

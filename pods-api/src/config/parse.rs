@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::access::Rule;
-use crate::cgroup::path::CgroupRoot;
+use pods_api_core::access::Rule;
+use pods_api_core::cgroup::path::CgroupRoot;
 
 pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
     let reason = match u32::from_str_radix(text.trim_start_matches("0o"), 8) {

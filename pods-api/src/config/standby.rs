@@ -7,9 +7,9 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 
 use clap::{Arg, Args};
+use pods_api_base::util::defaults::DEFAULT_STANDBY_ADMIN;
 
 use super::{Config, ConfigError, ServeArgs, with_family_of_node};
-use crate::util::defaults::DEFAULT_STANDBY_ADMIN;
 
 const USED: [&str; 18] = [
     "accounts_dir",
@@ -35,7 +35,7 @@ const USED: [&str; 18] = [
 /// The flags of `pods-api standby`.
 #[derive(Debug, Clone, Args)]
 #[command(mut_args = ignore_unused)]
-pub struct StandbyArgs {
+pub(crate) struct StandbyArgs {
     /// Address of the standby's /metrics, /status, /healthz and /readyz
     #[arg(long, env = "PODS_API_STANDBY_ADMIN", default_value = DEFAULT_STANDBY_ADMIN, value_name = "ADDRESS")]
     standby_admin: SocketAddr,
@@ -49,7 +49,7 @@ pub struct StandbyArgs {
 impl StandbyArgs {
     /// Removes what the standby does not use from a command line of `pods-api standby`. Returns the arguments
     /// that `serve` does not know either, without what follows a `=`.
-    pub fn remove_unused(arguments: &mut Vec<OsString>) -> Vec<String> {
+    pub(crate) fn remove_unused(arguments: &mut Vec<OsString>) -> Vec<String> {
         if arguments.get(1).is_none_or(|command| command != "standby") {
             return Vec::new();
         }

@@ -1,11 +1,11 @@
 //! Flags and the configuration that they give.
 
 use clap::Parser;
+use pods_api_base::util::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
+use pods_api_sources::source::cri::default_sockets;
+use pods_api_sources::source::kernel::EbpfMode;
 
 use super::*;
-use crate::source::cri::default_sockets;
-use crate::source::kernel::EbpfMode;
-use crate::util::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
 
 #[derive(Debug, Parser)]
 struct Program {
@@ -34,7 +34,7 @@ fn defaults_are_those_documented() {
     assert_eq!(config.cri, Some(default_sockets()));
     assert_eq!(
         (config.ebpf.mode, config.ebpf.ring_bytes),
-        (EbpfMode::Auto, crate::source::kernel::DEFAULT_RING_BYTES)
+        (EbpfMode::Auto, pods_api_sources::source::kernel::DEFAULT_RING_BYTES)
     );
 }
 

@@ -5,16 +5,16 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use pods_api_base::util::defaults::{
+    DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
+};
+use pods_api_core::access::{Policy, RateConfig, ResourceLimits};
+use pods_api_core::pod::SourceId;
+use pods_api_sources::source::cri::default_sockets;
+use pods_api_sources::source::kernel::EbpfConfig;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use super::{Config, ConfigError, KubernetesTls, ServeArgs, with_family_of_node};
-use crate::access::{Policy, RateConfig, ResourceLimits};
-use crate::pod::SourceId;
-use crate::source::cri::default_sockets;
-use crate::source::kernel::EbpfConfig;
-use crate::util::defaults::{
-    DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
-};
 
 /// The most threads for client connections without `--workers`.
 const MAX_DEFAULT_WORKERS: NonZeroUsize = NonZeroUsize::new(2).expect("not zero");

@@ -3,9 +3,9 @@
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
-use pods_api::access::testing::with_entries;
-use pods_api::access::{Identify, Identity, Policy};
-use pods_api::pod::Pid;
+use pods_api_core::access::testing::with_entries;
+use pods_api_core::access::{Identify, Identity, Policy};
+use pods_api_core::pod::Pid;
 use pods_api_testnode::{Need, can_run};
 
 use crate::client::{AGENT, Client, Exchange, uid};

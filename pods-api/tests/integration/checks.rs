@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use self::Cause::{Flags, Limit, Test};
 use self::Effect::{Fallback, Harm};
+use crate::documents::SOURCE_DIRECTORIES;
 use crate::harness::{Need, Setup, TIMEOUT, can_run, eventually, root, succeed};
 use crate::support::documents::read;
 
@@ -86,17 +87,12 @@ const ALERTS: [(&str, &str); 10] = [
 ];
 
 fn search(arguments: &[&str]) -> String {
-    succeed(
-        Command::new("grep")
-            .args(["-rhoE", "--include=*.rs"])
-            .args(arguments)
-            .current_dir(root().join("pods-api")),
-    )
+    succeed(Command::new("grep").args(["-rhoE", "--include=*.rs"]).args(arguments).current_dir(root()))
 }
 
 #[test]
 fn check_is_ok_unless_clients_are_harmed() {
-    let functions = search(&["fn [a-z_0-9]+", "src", "tests"]);
+    let functions = search(&[&["fn [a-z_0-9]+", "pods-api/tests"][..], &SOURCE_DIRECTORIES].concat());
     for (check, effect, cause) in CHECKS {
         let (setup, text) = match cause {
             Flags(flags, text) => (Setup::new().arguments(&flags.split(' ').collect::<Vec<_>>()), text),
@@ -159,7 +155,12 @@ fn each_alert_names_its_section_of_the_manual() {
 
 #[test]
 fn each_check_and_alert_has_a_row() {
-    let found = search(&[r#"(check\(|name: )"[a-z/]+""#, "src/app", "src/cli/doctor", "src/proxy/report.rs"]);
+    let found = search(&[
+        r#"(check\(|name: )"[a-z/]+""#,
+        "pods-api/src/app",
+        "pods-api/cli/src/cli/doctor",
+        "pods-api/kubernetes/src/proxy/report.rs",
+    ]);
     for name in found.lines().filter_map(|line| line.split('"').nth(1)) {
         assert!(CHECKS.iter().any(|(check, ..)| *check == name), "the check {name} has no row");
     }

@@ -6,6 +6,16 @@ use std::path::{Path, PathBuf};
 use crate::harness::{BINARY, root, succeed};
 use crate::support::documents::read;
 
+/// The source files of each crate of the server.
+pub(crate) const SOURCE_DIRECTORIES: [&str; 6] = [
+    "pods-api/base/src",
+    "pods-api/core/src",
+    "pods-api/sources/src",
+    "pods-api/kubernetes/src",
+    "pods-api/cli/src",
+    "pods-api/src",
+];
+
 #[test]
 fn page_of_flags_is_the_help_of_the_server() {
     let help = succeed(
@@ -36,7 +46,7 @@ fn production_files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the other modules of the library that a file uses, each with the line. Ignores the unit tests at
+/// Returns the other modules of its crate that a file uses, each with the line. Ignores the unit tests at
 /// its end.
 fn imports(source: &str) -> Vec<(usize, &str)> {
     let (source, _) = source.split_once("\n#[cfg(test)]\nmod tests {").unwrap_or((source, ""));
@@ -47,36 +57,50 @@ fn imports(source: &str) -> Vec<(usize, &str)> {
         .collect()
 }
 
+/// The compiler checks the imports between crates.
 #[test]
 fn modules_import_only_modules_of_lower_layers() {
-    let library = read("pods-api/src/lib.rs");
-    let layers: HashMap<&str, usize> = library
-        .lines()
-        .filter_map(|line| {
-            let (layer, rest) = line.strip_prefix("//! | ")?.split_once(" | `")?;
-            Some((rest.split_once('`')?.0, layer.parse().unwrap()))
-        })
-        .collect();
-
-    let sources = root().join("pods-api/src");
     let mut problems = Vec::new();
-    for file in production_files(&sources) {
-        let path = file.strip_prefix(&sources).unwrap().to_str().unwrap();
-        let module = path.split('/').next().unwrap().trim_end_matches(".rs");
-        if module == "lib" || module == "main" {
-            continue;
-        }
-        let Some(layer) = layers.get(module) else {
-            problems.push(format!("{path}: lib.rs has no layer for {module}"));
-            continue;
-        };
-        for (line, imported) in imports(&std::fs::read_to_string(&file).unwrap()) {
-            if imported != module && layers.get(imported).is_none_or(|other| other <= layer) {
-                problems.push(format!("{path}:{line}: {module} must not import {imported}"));
+    for directory in SOURCE_DIRECTORIES {
+        let library = read(&format!("{directory}/lib.rs"));
+        let layers: HashMap<&str, usize> = library
+            .lines()
+            .filter_map(|line| {
+                let (layer, rest) = line.strip_prefix("//! | ")?.split_once(" | `")?;
+                Some((rest.split_once('`')?.0, layer.parse().ok()?))
+            })
+            .collect();
+        let has_one_module = library.matches("mod ").count() == 1;
+
+        let sources = root().join(directory);
+        for file in production_files(&sources) {
+            let path = file.strip_prefix(&sources).unwrap().to_str().unwrap();
+            let module = path.split('/').next().unwrap().trim_end_matches(".rs");
+            if has_one_module || module == "lib" || module == "main" {
+                continue;
+            }
+            let Some(layer) = layers.get(module) else {
+                problems.push(format!("{directory}/{path}: lib.rs has no layer for {module}"));
+                continue;
+            };
+            for (line, imported) in imports(&std::fs::read_to_string(&file).unwrap()) {
+                if imported != module && layers.get(imported).is_none_or(|other| other <= layer) {
+                    problems.push(format!("{directory}/{path}:{line}: {module} must not import {imported}"));
+                }
             }
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+#[test]
+fn each_crate_of_the_server_denies_unsafe_code_and_new_threads() {
+    for directory in SOURCE_DIRECTORIES {
+        let library = read(&format!("{directory}/lib.rs"));
+        for lint in ["#![deny(unsafe_code)]", "#![cfg_attr(not(test), deny(clippy::disallowed_methods))]"] {
+            assert!(library.lines().any(|line| line == lint), "{directory}/lib.rs lacks {lint}");
+        }
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use pulldown_cmark::{Event, Options, Parser, Tag};
 
+use crate::documents::SOURCE_DIRECTORIES;
 use crate::harness::{BINARY, Setup, root};
 use crate::support::documents::{manual_pages, pages_in};
 
@@ -19,8 +20,8 @@ const ALERTS: &str = "deploy/prometheus/alerts.yaml";
 const TABLE_HEAD: &str = "| Metric | Type | Meaning |\n|---|---|---|\n";
 /// Crates whose names begin like that of a metric.
 const CRATES: [&str; 2] = ["pods_api_client", "pods_api_common"];
-/// A label, an annotation and a check whose names look like paths.
-const KEYS: [&str; 3] = ["pods-api/view", "pods-api/host-alias", "source/upstream"];
+/// A label, an annotation, a check and an API version whose names look like paths.
+const KEYS: [&str; 4] = ["pods-api/view", "pods-api/host-alias", "source/upstream", "core/v1"];
 /// The variables of the build.
 const BUILD_VARIABLES: [&str; 2] = ["PODS_API_BUILD_EBPF", "PODS_API_BUILD_COMMIT"];
 
@@ -210,8 +211,9 @@ fn documented_files_exist() {
                 missing.push(format!("link to {link}"));
             }
         }
-        // Modules are named by their path below `pods-api/src`, without the extension.
-        let directories = ["", "pods-api", "pods-api/src", "pods-api/tests"].map(|path| root().join(path));
+        // Modules are named by their path in their crate, without the extension.
+        let directories = ["", "pods-api", "pods-api/tests"].into_iter().chain(SOURCE_DIRECTORIES);
+        let directories: Vec<_> = directories.map(|path| root().join(path)).collect();
         for code in page.inline_code() {
             let is_path = code
                 .chars()

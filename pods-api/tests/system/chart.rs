@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use pods_api::access::ResourceLimits;
+use pods_api_core::access::ResourceLimits;
 use pods_api_testnode::programs::{self, OLDEST_VERSION, VERSION};
 use serde_json::{Value, json};
 

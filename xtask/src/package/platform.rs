@@ -20,7 +20,7 @@ pub(crate) const ARM64_TARGET: &str = "aarch64-unknown-linux-gnu";
 const SUITE: &str = "bookworm";
 /// Debian's packages with the shared libraries of the program.
 pub(super) const LIBRARY_PACKAGES: [&str; 2] = ["libc6", "libgcc-s1"];
-/// The variable that `pods-api/build.rs` reads.
+/// The variable that `pods-api/sources/build.rs` reads.
 const BUILD_EBPF: &str = "PODS_API_BUILD_EBPF";
 
 /// The architecture that the files of a release are for.
@@ -68,6 +68,11 @@ impl Platform {
     pub(crate) fn build(&self, profile: &str) -> Result<PathBuf> {
         let (mut cargo, directory) = self.build_command(profile);
         run(&mut cargo)?;
+        if profile == DIST {
+            // pods-bench turns on the feature `testing`, which the server would get in the same command. With
+            // both packages, the other dependencies keep their features, and are not compiled again.
+            run(self.build_command(profile).0.args(["--package=pods-bench", "--bin=pods-bench"]))?;
+        }
         Ok(directory.join(profile).join("pods-api"))
     }
 
@@ -90,8 +95,6 @@ impl Platform {
             cargo.env(BUILD_EBPF, "require");
         }
         cargo.args(["build", "--locked", "--profile", profile, "--package=pods-api"]);
-        // Fat LTO uses one core, so one command links both programs in the time of one.
-        cargo.args((profile == DIST).then_some("--package=pods-bench"));
         let directory = self.select_target(&mut cargo);
         (cargo, directory)
     }

@@ -15,8 +15,18 @@ use crate::shell::exit_code;
 const WAITING_TESTS: usize = 4;
 
 /// The packages whose unit tests are quick.
-pub(crate) const PACKAGES: [&str; 5] =
-    ["pods-api", "pods-api-client", "pods-api-common", "pods-api-proto", "xtask"];
+pub(crate) const PACKAGES: [&str; 10] = [
+    "pods-api",
+    "pods-api-base",
+    "pods-api-cli",
+    "pods-api-core",
+    "pods-api-kubernetes",
+    "pods-api-sources",
+    "pods-api-client",
+    "pods-api-common",
+    "pods-api-proto",
+    "xtask",
+];
 /// The test programs of these packages that are quick.
 const TESTS: [&str; 3] = ["cache", "integration", "run"];
 /// The tests of these packages and programs that are not quick.

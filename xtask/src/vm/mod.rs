@@ -276,7 +276,7 @@ pub(crate) struct Binaries {
     platform: Platform,
     /// The tests in `pods-api/tests/system`.
     tests: PathBuf,
-    /// The unit tests of the server.
+    /// The unit tests of `pods-api-base`, which has the transport and the reservation of CPU time.
     unit_tests: PathBuf,
     server: PathBuf,
     release: Option<ReleaseFiles>,
@@ -325,7 +325,7 @@ impl Binaries {
         Ok(Self {
             platform,
             tests: program("system")?,
-            unit_tests: program("pods_api")?,
+            unit_tests: program("pods_api_base")?,
             server,
             release: None,
         })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use pods_api::wire::PodView;
+use pods_api_base::wire::PodView;
 use pods_api_testnode::Component;
 
 use super::DenseNode;

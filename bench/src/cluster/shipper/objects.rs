@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use pods_api::wire::testing::plausible_json;
+use pods_api_base::wire::testing::plausible_json;
 use pods_api_testnode::NODE_NAME;
 use serde_json::{Value, json};
 

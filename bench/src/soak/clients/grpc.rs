@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use pods_api::wire::pod_to_json;
+use pods_api_base::wire::pod_to_json;
 use pods_api_client::{Event, Options, Pod, PodExt as _, Watch};
 use prost::Message as _;
 

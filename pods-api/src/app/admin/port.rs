@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pods_api_base::net::tcp_port::TcpPort;
 use tokio::net::TcpListener;
 
 use crate::app::AppError;
-use crate::net::tcp_port::TcpPort;
 
 const RETRY: Duration = Duration::from_secs(1);
 

@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use crate::access::EntryFiles;
+use pods_api_core::access::EntryFiles;
 
 const VERSION_LINK: &str = "..data";
 

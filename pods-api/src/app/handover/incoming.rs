@@ -3,6 +3,10 @@
 use std::io;
 use std::time::Duration;
 
+use pods_api_base::net::transport::{BindError, Listener, OtherServer};
+use pods_api_core::pod::Revision;
+use pods_api_core::service::{CheckState, ReportStatus as _};
+use pods_api_core::state::RevisionMark;
 use tokio::net::UnixStream;
 use tokio::time::sleep;
 use tracing::info;
@@ -16,10 +20,6 @@ use crate::app::stage::{SharedStage, Stage};
 use crate::app::status_view::StatusView;
 use crate::app::{AppError, CHECK_INTERVAL};
 use crate::config::{Config, ConfigError};
-use crate::net::transport::{BindError, Listener, OtherServer};
-use crate::pod::Revision;
-use crate::service::{CheckState, ReportStatus as _};
-use crate::state::RevisionMark;
 
 /// How often the new server looks whether it is ready, and whether the running server has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

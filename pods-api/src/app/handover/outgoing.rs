@@ -7,6 +7,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use pods_api_base::net::transport::{Listener, ListenerConfig, OtherServer};
+use pods_api_base::util::causes::with_causes;
+use pods_api_core::service::{CheckState, ReportStatus as _};
+use pods_api_core::state::{SaveTrigger, restore_files};
 use tokio::net::UnixListener;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -18,10 +22,6 @@ use crate::app::sockets::Ports;
 use crate::app::status_view::StatusView;
 use crate::app::{AppError, CHECK_INTERVAL, every};
 use crate::config::Config;
-use crate::net::transport::{Listener, ListenerConfig, OtherServer};
-use crate::service::{CheckState, ReportStatus as _};
-use crate::state::{SaveTrigger, restore_files};
-use crate::util::causes::with_causes;
 
 /// How long a new server waits for the pods to be saved.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);

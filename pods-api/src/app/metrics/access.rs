@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use pods_api_core::access::{Policy, UsageSource, UsageTotals};
+
 use super::Scrape;
-use crate::access::{Policy, UsageSource, UsageTotals};
 
 /// What the callers of each rule and entry have done, on all APIs.
 pub(crate) fn access(scrape: &mut Scrape<'_>, policy: &Policy) -> fmt::Result {

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use pods_api_common::Counters;
+use pods_api_sources::source::kernel::{EbpfState, EbpfStatus, KernelView};
 
 use super::Scrape;
-use crate::source::kernel::{EbpfState, EbpfStatus, KernelView};
 
 /// The most values of the label `cpu`. A larger machine adds up several CPUs in each, so its scrapes are no
 /// larger.

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use pods_api_core::objects::ClusterObjects;
+use pods_api_core::pod::outage::ProbeOutcome;
+use pods_api_core::pod::{ChangeKind, PUBLISH_SECONDS, PodStore};
+use pods_api_core::watch::Hub;
+
 use super::Scrape;
 use super::scrape::DURATION_SECONDS;
-use crate::objects::ClusterObjects;
-use crate::pod::outage::ProbeOutcome;
-use crate::pod::{ChangeKind, PUBLISH_SECONDS, PodStore};
-use crate::watch::Hub;
 
 /// The cached namespaces.
 pub(crate) fn namespaces(scrape: &mut Scrape<'_>, objects: &ClusterObjects) -> fmt::Result {

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
+use pods_api_base::util::cache_budget::CacheBudget;
+use pods_api_base::util::commit::commit;
 use procfs::ProcError;
 use procfs::process::{LimitValue, Limits, Process, Stat};
 
 use super::Scrape;
-use crate::util::cache_budget::CacheBudget;
-use crate::util::commit::commit;
 
 /// What `/proc` says about this process.
 struct ResourceUsage {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use pods_api_core::access::{Resource, Scope};
+use pods_api_core::api::grpc::{Api, Method, RequestCounters};
+use pods_api_core::service::{RefusalLog, RefusalReason, Service};
+use pods_api_kubernetes::api::kubernetes::KubernetesRequestCounters;
+use pods_api_kubernetes::proxy::{AgentProxy, AnswerPlace};
+
 use super::Scrape;
-use crate::access::{Resource, Scope};
-use crate::api::grpc::{Api, Method, RequestCounters};
-use crate::api::kubernetes::KubernetesRequestCounters;
-use crate::proxy::{AgentProxy, AnswerPlace};
-use crate::service::{RefusalLog, RefusalReason, Service};
 
 /// Requests by status code: the kubelet's metrics, and ours for podsapi.v1.
 pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> fmt::Result {

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use pods_api_base::util::histogram::RecordedDurations;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, EncodeMetric as _,
@@ -12,8 +13,6 @@ use prometheus_client::encoding::{
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
-
-use crate::util::histogram::RecordedDurations;
 
 /// The upper bounds of the buckets for calls and exits. Each has at most two digits, as [`RecordedDurations`]
 /// needs.

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::time::Instant;
 
+use pods_api_core::apiserver::RestartReason;
+use pods_api_core::pod::{PodStore, SourceId};
+use pods_api_sources::source::apiserver::ApiServerReport;
+use pods_api_sources::source::cri::{EventSource, RuntimeStatus};
+use pods_api_sources::source::kubelet::{UpstreamLink, UpstreamReport};
+use pods_api_sources::source::manifest::ManifestReport;
+
 use super::Scrape;
-use crate::apiserver::RestartReason;
-use crate::pod::{PodStore, SourceId};
-use crate::source::apiserver::ApiServerReport;
-use crate::source::cri::{EventSource, RuntimeStatus};
-use crate::source::kubelet::{UpstreamLink, UpstreamReport};
-use crate::source::manifest::ManifestReport;
 
 /// The time since each source was last read completely.
 pub(crate) fn source_ages(scrape: &mut Scrape<'_>, sources: [(SourceId, Option<Instant>); 4]) -> fmt::Result {
@@ -162,6 +163,6 @@ pub(crate) fn clock(scrape: &mut Scrape<'_>) -> fmt::Result {
     scrape.gauge(
         "pods_api_clock_offset_seconds",
         "How far the node's clock is ahead of the API server's header Date, to about 2 s; 0 before a response",
-        crate::apiserver::clock::offset_seconds().unwrap_or_default(),
+        pods_api_core::apiserver::clock::offset_seconds().unwrap_or_default(),
     )
 }

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use pods_api_base::net::transport::{CloseReason, ReactorStatus, TransportCounters};
+
 use super::Scrape;
-use crate::net::transport::{CloseReason, ReactorStatus, TransportCounters};
 
 /// Client connections and the workers that serve them.
 pub(crate) fn transport(scrape: &mut Scrape<'_>, status: &ReactorStatus) -> fmt::Result {

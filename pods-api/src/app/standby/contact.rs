@@ -6,12 +6,13 @@
 use std::time::Duration;
 
 use kube_client::Client;
+use pods_api_base::util::supervisor::supervised;
+use pods_api_core::apiserver::{
+    ApiServerError, Backoff, Connect, IMPERSONATION_ADVICE, Identity, Requests, encode,
+};
+use pods_api_core::pod::NodeName;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-
-use crate::apiserver::{ApiServerError, Backoff, Connect, IMPERSONATION_ADVICE, Identity, Requests, encode};
-use crate::pod::NodeName;
-use crate::util::supervisor::supervised;
 
 /// The time between checks that pass. It is shorter than the idle timeout of the connection.
 const INTERVAL: Duration = Duration::from_secs(60);

@@ -11,12 +11,12 @@ use std::os::unix::net::{self, UnixDatagram};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use pods_api_base::net::tcp_port::{TcpPort, has_listener, listeners, wildcard_of};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
 use super::status::StandbyState;
 use crate::config::KubernetesTls;
-use crate::net::tcp_port::{TcpPort, has_listener, listeners, wildcard_of};
 
 /// The pause after a failed accept, for example because there are too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

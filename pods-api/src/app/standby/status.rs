@@ -3,13 +3,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use pods_api_base::util::commit::commit;
+use pods_api_base::util::lock;
+use pods_api_core::apiserver::Identity;
+use pods_api_core::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
 use prometheus_client::registry::Registry;
 
-use crate::apiserver::Identity;
 use crate::app::{metrics, own_delays};
-use crate::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
-use crate::util::commit::commit;
-use crate::util::lock;
 
 /// After an installation or a reboot, the server can start this much later than the standby. That needs no
 /// warning.

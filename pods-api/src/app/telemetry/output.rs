@@ -10,10 +10,9 @@ use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use pods_api_base::util::lock;
+use pods_api_base::util::supervisor::spawn_thread;
 use rustix::fs::{FileType, fstat};
-
-use crate::util::lock;
-use crate::util::supervisor::spawn_thread;
 
 /// The size of the queue: some thousand lines.
 const MAX_QUEUED_BYTES: usize = 1 << 20;

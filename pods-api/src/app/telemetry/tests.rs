@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 
-use tracing::{info, info_span};
+use tracing::{Level, info, info_span};
 
 use super::*;
 
@@ -31,6 +31,22 @@ fn no_field_starts_a_line_or_controls_the_terminal() {
         if json {
             assert_eq!(serde_json::from_str::<serde_json::Value>(line).unwrap()["display"], CONTROLS);
         }
+    }
+}
+
+#[test]
+fn filter_names_a_module_without_its_crate() {
+    let filter = "warn,pods_api::source=debug,pods_api::source::cri=error,pods_api::api=info";
+    let filter = for_all_crates(filter.parse().unwrap());
+    for (target, level, is_enabled) in [
+        ("pods_api_sources::source::manifest::worker", Level::DEBUG, true),
+        ("pods_api_sources::source::cri::session", Level::WARN, false),
+        ("pods_api_core::api::grpc", Level::INFO, true),
+        ("pods_api_kubernetes::api::kubernetes", Level::INFO, true),
+        ("pods_api_core::pod::writer", Level::INFO, false),
+        ("pods_api::app", Level::WARN, true),
+    ] {
+        assert_eq!(filter.would_enable(target, &level), is_enabled, "{target}");
     }
 }
 

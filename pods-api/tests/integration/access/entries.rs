@@ -7,7 +7,7 @@ use std::io::{BufRead as _, BufReader, Lines};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 
-use pods_api::wire::{encode_pod, parse_json};
+use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
 use serde_json::json;
 use tempfile::TempDir;

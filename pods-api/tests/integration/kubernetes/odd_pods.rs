@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use pods_api::wire::{encode_pod, parse_json};
+use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, Object};
 use serde_json::{Value, json};
 

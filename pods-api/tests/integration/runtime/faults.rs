@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use pods_api::pod::RuntimeHint;
+use pods_api_core::pod::RuntimeHint;
 use pods_api_proto::runtime::v1 as cri;
 use tonic::Code;
 

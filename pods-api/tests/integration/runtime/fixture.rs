@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pods_api::pod::{
+use pods_api_core::pod::{
     ArcCell, ByteMeter, ChangeKind, EventSink, PodChange, PodStore, RuntimeHint, Snapshot, SourceId,
     SourcePod, StoreConfig, StoreThread, Update,
 };
-use pods_api::source::cri::{RuntimeConfig, RuntimeReport, RuntimeSource};
 use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_sources::source::cri::{RuntimeConfig, RuntimeReport, RuntimeSource};
 use prost::Message as _;
 use tempfile::TempDir;
 

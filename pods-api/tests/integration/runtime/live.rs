@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pods_api::pod::RuntimeHint;
+use pods_api_core::pod::RuntimeHint;
 use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::api::resource::Quantity;
 use pods_api_proto::runtime::v1 as cri;

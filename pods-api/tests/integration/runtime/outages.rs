@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use pods_api::pod::RuntimeHint;
+use pods_api_core::pod::RuntimeHint;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::fake::{FakeRuntime, FakeState, Fault};

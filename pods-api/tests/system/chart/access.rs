@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pods_api::access::Rule;
+use pods_api_core::access::Rule;
 
 use super::*;
 use crate::harness::Setup;

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::process::Command;
 use std::time::Duration;
 
-use pods_api::wire::{encode_pod, parse_json};
+use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::FakeApiServer;
 use pods_api_testnode::Clients;
 use serde_json::json;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use pods_api::pod::CgroupId;
-use pods_api::source::kernel::{CgroupMap as _, CgroupOwner, DEFAULT_RING_BYTES};
+use pods_api_core::pod::CgroupId;
+use pods_api_sources::source::kernel::{CgroupMap as _, CgroupOwner, DEFAULT_RING_BYTES};
 
 use super::Programs;
 

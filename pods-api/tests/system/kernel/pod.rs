@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use pods_api::cgroup::path::CgroupRoot;
-use pods_api::pod::{CgroupId, Pid};
-use pods_api::source::kernel::KernelEvent;
+use pods_api_core::cgroup::path::CgroupRoot;
+use pods_api_core::pod::{CgroupId, Pid};
+use pods_api_sources::source::kernel::KernelEvent;
 
 use crate::cgroups::{Cgroups, within};
 

@@ -1,0 +1,123 @@
+//! The forms in JSON in which clients get a Node or a namespace. No I/O.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use pods_api_base::wire::annotations::INITIAL_EVENTS_END;
+use pods_api_core::objects::{ClusterObject, ObjectKind};
+use pods_api_core::pod::Revision;
+use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::super::status::KubernetesStatus;
+
+/// Room for the text of an event around the members of its object.
+const EVENT_BYTES: usize = 128;
+
+/// The form of the objects in one response.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ObjectFormat {
+    pub(super) kind: ObjectKind,
+    pub(super) is_only_metadata: bool,
+    pub(super) hidden_annotations: &'static [&'static str],
+}
+
+impl ObjectFormat {
+    /// Appends an object of its own.
+    pub(super) fn put_object(self, object: &ClusterObject, out: &mut String) {
+        let (kind, version) = self.kind_and_version();
+        let rest = if self.is_only_metadata { "}" } else { &object.rest };
+        let metadata = self.metadata(object);
+        out.extend([
+            r#"{"kind":""#,
+            kind,
+            r#"","apiVersion":""#,
+            version,
+            r#"","metadata":"#,
+            &metadata,
+            rest,
+        ]);
+    }
+
+    /// Appends an item of a list. As at the API server, only metadata has its type there.
+    pub(super) fn put_item(self, object: &ClusterObject, out: &mut String) {
+        if self.is_only_metadata {
+            self.put_object(object, out);
+        } else {
+            out.extend([r#"{"metadata":"#, &self.metadata(object), &object.rest]);
+        }
+    }
+
+    /// The event of a watch for an object.
+    pub(super) fn event(self, kind: &str, object: &ClusterObject) -> Bytes {
+        event(kind, object.text_bytes(), |text| self.put_object(object, text))
+    }
+
+    /// The text before the items of a list.
+    pub(super) fn list_start(self, revision: Revision) -> String {
+        let (kind, version) = self.kind_and_version();
+        let metadata = json!({"resourceVersion": revision.to_string()});
+        format!(r#"{{"kind":"{kind}List","apiVersion":"{version}","metadata":{metadata},"items":["#)
+    }
+
+    /// The event that says that the client has every change up to `revision`.
+    pub(super) fn bookmark_event(self, revision: Revision, ends_initial_events: bool) -> Bytes {
+        let (kind, version) = self.kind_and_version();
+        let mut metadata = json!({"resourceVersion": revision.to_string()});
+        if ends_initial_events {
+            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+        }
+        let bookmark = json!({"kind": kind, "apiVersion": version, "metadata": metadata}).to_string();
+        event("BOOKMARK", bookmark.len(), |text| text.push_str(&bookmark))
+    }
+
+    /// The metadata without the hidden annotations. Most objects have none, and are not parsed.
+    fn metadata(self, object: &ClusterObject) -> Cow<'_, str> {
+        // The cache has written the text itself, so the name of an annotation has no escapes.
+        let text = &*object.metadata;
+        let may_have_hidden = !self.hidden_annotations.is_empty()
+            && text.contains(r#""annotations""#)
+            && self.hidden_annotations.iter().any(|name| text.contains(name));
+        if !may_have_hidden {
+            return text.into();
+        }
+        without_annotations(text, self.hidden_annotations).unwrap_or_else(|_| "{}".to_owned()).into()
+    }
+
+    fn kind_and_version(self) -> (&'static str, &'static str) {
+        match self.kind {
+            _ if self.is_only_metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
+            ObjectKind::Node => ("Node", "v1"),
+            ObjectKind::Namespace => ("Namespace", "v1"),
+        }
+    }
+}
+
+/// The event that ends a watch with an error.
+pub(super) fn error_event(status: &KubernetesStatus) -> Bytes {
+    let status = status.to_json().to_string();
+    event("ERROR", status.len(), |text| text.push_str(&status))
+}
+
+/// Writes one line of a watch. `put_object` appends about `object_bytes`.
+fn event(kind: &str, object_bytes: usize, put_object: impl FnOnce(&mut String)) -> Bytes {
+    let mut text = String::with_capacity(EVENT_BYTES + object_bytes);
+    text.extend([r#"{"type":""#, kind, r#"","object":"#]);
+    put_object(&mut text);
+    (text + "}\n").into()
+}
+
+/// Removes annotations from the JSON of metadata. Copies the other values without decoding them.
+fn without_annotations(metadata: &str, hidden: &[&str]) -> serde_json::Result<String> {
+    let mut members: BTreeMap<&str, &RawValue> = serde_json::from_str(metadata)?;
+    let Some(all) = members.remove("annotations") else { return Ok(metadata.to_owned()) };
+    let mut annotations: BTreeMap<String, &RawValue> = serde_json::from_str(all.get())?;
+    annotations.retain(|name, _| !hidden.contains(&name.as_str()));
+
+    let visible = to_raw_value(&annotations)?;
+    if !annotations.is_empty() {
+        members.insert("annotations", &visible);
+    }
+    serde_json::to_string(&members)
+}

@@ -1,0 +1,3 @@
+//! The protocols that clients speak. The crate `pods-api-core` has `api/grpc`.
+
+pub mod kubernetes;
