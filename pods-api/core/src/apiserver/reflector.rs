@@ -15,6 +15,8 @@ pub struct Reflector<T> {
     collection: Collection<T>,
     state: State,
     next_request: NextRequest,
+    /// Whether the next list asks for the latest version, although an older one would do.
+    prefers_latest: bool,
     /// The version of the last list.
     list_version: ResourceVersion,
     /// Whether the last list had the latest state of the cluster at some time after its request.
@@ -74,6 +76,7 @@ impl<T: Object> Reflector<T> {
             collection,
             state: State::Waiting(Instant::now()),
             next_request: NextRequest::List(Freshness::Cached),
+            prefers_latest: false,
             list_version: ResourceVersion::default(),
             is_list_consistent: false,
             retry_delay: RetryDelay::default(),
@@ -95,7 +98,10 @@ impl<T: Object> Reflector<T> {
             }
             // List. A streaming list leaves its watch open for the next call.
             (State::Connected(requests, watch), NextRequest::List(freshness)) => {
-                let (objects, version, streamed) = self.collection.list(requests, freshness).await?;
+                let freshness = if self.prefers_latest { Freshness::Latest } else { freshness };
+                let listed = self.collection.list(requests, freshness).await;
+                self.prefers_latest = false;
+                let (objects, version, streamed) = listed?;
                 // An older state would restore deleted objects. It is accepted only after a request for the
                 // latest one.
                 if let Freshness::NotOlderThan(known) = freshness {
@@ -180,6 +186,12 @@ impl<T: Object> Reflector<T> {
     /// Makes the next attempt begin with a list that has at least this version. Call this between attempts.
     pub(crate) fn list_from(&mut self, version: ResourceVersion) {
         self.next_request = NextRequest::List(Freshness::NotOlderThan(version));
+    }
+
+    /// Makes the next list ask for the latest version. If that fails, the list after it does not, because the
+    /// API server can answer from its cache while etcd is down.
+    pub(crate) fn prefer_latest(&mut self) {
+        self.prefers_latest = true;
     }
 
     /// Continues with a list of the latest version, because the cluster may be another one. Ends an open watch.

@@ -44,14 +44,17 @@ impl ObjectCache {
         let collection = self.collection_once_used(api_server, limit.clone()).await;
         let mut reflector = Reflector::new(api_server.client.clone(), collection);
 
-        // The watch cache of an API server can be older than the saved objects. And only a consistent list
-        // gives the pods their namespaces in time for the first sync of a client.
+        // The watch cache of an API server can be older than the saved objects.
         let mut restore = pin!(maybe_done(self.restore(limit.budget())));
         let is_restored = timeout(RESTORE_TIMEOUT, &mut restore).await.is_ok();
-        if !is_restored || self.kind == ObjectKind::Namespace {
+        if !is_restored {
             reflector.list_again();
         } else if self.borrow().exist() {
             reflector.list_from(ResourceVersion(self.version().0));
+        }
+        // Only a consistent list gives the pods their namespaces in time for the first sync of a client.
+        if self.kind == ObjectKind::Namespace {
+            reflector.prefer_latest();
         }
 
         tokio::join!(

@@ -149,6 +149,24 @@ async fn first_ordinary_list_is_consistent_and_has_no_pages_but_a_later_one_is_f
     assert!(second.contains("resourceVersionMatch=NotOlderThan"), "{second}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn first_list_comes_from_the_cache_if_the_consistent_one_fails() {
+    let server = cluster("first");
+    server.change(|cluster| {
+        cluster.no_streaming_lists = true;
+        // These are the streaming list, the ordinary one, and its repetition.
+        for _ in 0..3 {
+            cluster.refuse("/namespaces?", 500, "InternalError");
+        }
+    });
+    Fixture::start(&server).until_current(ObjectKind::Namespace).await;
+
+    let mut lists = requests_for_namespaces(&server);
+    lists.retain(|target| !target.contains("watch=1"));
+    lists.dedup();
+    assert_eq!(lists, ["/api/v1/namespaces?", "/api/v1/namespaces?limit=500&resourceVersion=0"]);
+}
+
 /// Lists all Nodes of a cluster that has this many and no streaming lists. Returns how many have arrived.
 async fn list_in_pages(server: &FakeApiServer, nodes: usize) -> Result<usize, ApiServerError> {
     server.change(|cluster| {
