@@ -65,7 +65,7 @@ impl Doctor {
     }
 
     fn check(&self) -> Result<(), ClientError> {
-        let (mut status, standby) = match (self.server.status(), self.standby()) {
+        let (mut status, standby) = match (self.server.detailed_status(), self.standby()) {
             (Err(_), Some(Ok(standby))) => {
                 self.output.print(&standby, describe)?;
                 return Err(ClientError::OnlyStandby);

@@ -11,8 +11,8 @@ use std::time::Duration;
 use clap::Args;
 use pods_api_base::util::defaults::{DEFAULT_ADMIN, DEFAULT_SOCKET};
 use pods_api_core::service::{CheckState, ServerStatus};
-use pods_api_proto::podsapi::v1::StatusRequest;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
+use pods_api_proto::podsapi::v1::{StatusRequest, WhoAmIRequest};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
@@ -57,25 +57,36 @@ pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
 impl StatusAddress {
     /// Requests the status.
     pub(super) fn status(&self) -> Result<ServerStatus, ClientError> {
+        self.ask(ask_listener)
+    }
+
+    /// Requests the status, with the details that only root may see.
+    pub(super) fn detailed_status(&self) -> Result<ServerStatus, ClientError> {
+        self.ask(|address| self.ask_with_details(address))
+    }
+
+    fn ask(
+        &self,
+        ask_listener: impl Fn(&str) -> io::Result<ServerStatus>,
+    ) -> Result<ServerStatus, ClientError> {
         // A server with another socket has no admin listener by default.
         let default = (self.socket == Path::new(DEFAULT_SOCKET)).then_some(DEFAULT_ADMIN);
         match self.address.as_deref().or(default) {
             // Pods with their own network cannot reach this address.
-            Some(DEFAULT_ADMIN) => self.ask_with_details(DEFAULT_ADMIN).or_else(|error| {
+            Some(DEFAULT_ADMIN) => ask_listener(DEFAULT_ADMIN).or_else(|error| {
                 if error.kind() != io::ErrorKind::ConnectionRefused {
                     print_note(&format!("no status at {DEFAULT_ADMIN}: {error}; asking through the socket"))?;
                 }
                 self.ask_socket()
             }),
-            Some(address) if !NO_LISTENER.contains(&address) => self
-                .ask_with_details(address)
+            Some(address) if !NO_LISTENER.contains(&address) => ask_listener(address)
                 .map_err(|source| ClientError::Admin { address: address.to_owned(), source }),
             _ => self.ask_socket(),
         }
     }
 
     /// Asks the admin listener. That leaves out the details of the check `access`, so root takes this check from
-    /// the socket, if the same server answers there. For another user, that call could count as a denial.
+    /// the socket, if the same server answers there.
     fn ask_with_details(&self, address: &str) -> io::Result<ServerStatus> {
         let mut status = ask_listener(address)?;
         let is_local = address.to_socket_addrs()?.any(|address| UdpSocket::bind((address.ip(), 0)).is_ok());
@@ -84,12 +95,26 @@ impl StatusAddress {
         if is_local
             && has_socket
             && rustix::process::geteuid().is_root()
-            && let Ok(of_socket) = self.ask_socket()
+            && let Ok(Some(of_socket)) = self.ask_socket_if_admitted()
             && let Some(access) = of_socket.check("access").filter(|check| !check.detail.is_empty())
         {
             status.replace_check(access.clone());
         }
         Ok(status)
+    }
+
+    /// Returns `None` if no rule admits this process. The server would count its call as refused, which raises an
+    /// alert.
+    fn ask_socket_if_admitted(&self) -> Result<Option<ServerStatus>, ClientError> {
+        let address = ServerAddress { socket: Some(self.socket.clone()) };
+        let caller = super::in_runtime(async {
+            let mut client = NodeClient::new(connect_to_pods_api(&address).await?);
+            quick_call(async || client.who_am_i(WhoAmIRequest {}).await).await
+        })?;
+        if caller.rule.is_empty() {
+            return Ok(None);
+        }
+        self.ask_socket().map(Some)
     }
 
     fn ask_socket(&self) -> Result<ServerStatus, ClientError> {

@@ -193,6 +193,21 @@ fn pods_in_other_namespaces_are_not_found() {
 }
 
 #[test]
+fn doctor_and_version_cause_no_refusal_if_no_rule_admits_their_user() {
+    let server = Setup::new().argument("--allow=uid=61234").start();
+    let admin = server.admin().unwrap().to_string();
+    for command in ["doctor", "version"] {
+        let output = server.client(&[command, "--admin", &admin]);
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(
+            server.metric("pods_api_requests_rejected_total{reason=\"policy\"}"),
+            Some(0.0),
+            "{command}"
+        );
+    }
+}
+
+#[test]
 fn selectors_and_lookups_by_hidden_fields_are_rejected() {
     let mut server = serve_web(",fields=metadata.uid+metadata.labels.`app`");
     let mut calls = CallClient::connect(&server.socket());
