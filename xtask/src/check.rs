@@ -93,7 +93,8 @@ fn check_shared_build() -> Result<()> {
         tree.args(["tree", "--prefix=none", "--format={p} with [{f}]", edges]).args(packages);
         Ok(read_output(&mut tree)?.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
     };
-    let server = crates("--edges=normal", &["--package=pods-api", "--features=testing"].map(str::to_owned))?;
+    let server =
+        crates("--edges=normal", &["--package=pods-api", crate::run::TEST_FEATURES].map(str::to_owned))?;
     let quick = QUICK_PACKAGES.map(|name| format!("--package={name}"));
     for packages in [&quick[..], &["--workspace".to_owned()]] {
         let different: Vec<_> =

@@ -28,6 +28,10 @@ use signal_hook::iterator::Signals;
 use self::recording::Recording;
 use crate::shell::{bold, cargo, in_root, root, run, say, target};
 
+/// Gives the crates of the server the features that they have in the tests, so that both share one build.
+pub(crate) const TEST_FEATURES: &str =
+    "--features=pods-api-base/testing,pods-api-cli/testing,pods-api-core/testing,pods-api-kubernetes/testing";
+
 /// The manifest that the user can edit.
 const MANIFEST: &str = "examples/manifests/web-with-sidecar.yaml";
 const UID: &str = "6f1c2a9e-3b7d-4c58-9a04-d2e8b5f7c613";
@@ -87,7 +91,7 @@ pub(crate) fn build() -> Result<PathBuf> {
         say("building pods-api; the first time, this takes some minutes");
     }
     // With the feature of the tests, cargo compiles the server once for both.
-    run(cargo().args(["build", "--package", "pods-api", "--bin", "pods-api", "--features", "testing"]))?;
+    run(cargo().args(["build", "--package", "pods-api", "--bin", "pods-api", TEST_FEATURES]))?;
     Ok(binary)
 }
 
