@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use procfs::process::Process;
 use rustix::thread::CapabilitySet;
+use serde_json::json;
 use tempfile::NamedTempFile;
 use tonic::Code;
 
-use crate::harness::{Need, Server, Setup, TIMEOUT, can_run, eventually, transports};
+use crate::harness::{Need, Server, Setup, TIMEOUT, can_run, eventually, pod_manifest};
 use crate::raw::{LIST, RawClient};
 use crate::support::handover::Shared;
 
@@ -20,7 +21,8 @@ fn with_request(setup: Setup, millicores: &str) -> (Setup, NamedTempFile) {
     let file = NamedTempFile::new().unwrap();
     fs::write(&file, millicores).unwrap();
     let flag = format!("--cpu-request-file={}", file.path().display());
-    (setup.examples().kubernetes().without_rate_limit().arguments(&["--workers=1", &flag]), file)
+    let setup = setup.manifest("web.json", &pod_manifest(&json!({"name": "web"})));
+    (setup.kubernetes().without_rate_limit().arguments(&["--workers=1", &flag]), file)
 }
 
 /// Returns the sorted names of the threads that have the policy `SCHED_DEADLINE`.
@@ -50,7 +52,8 @@ fn threads_leave_in_a_flood_and_return_afterwards() {
     if !can_reserve() {
         return;
     }
-    for transport in transports() {
+    // Where the kernel has no suitable io_uring, both use epoll.
+    for transport in ["--transport=epoll", "--transport=auto"] {
         let (setup, _file) = with_request(Setup::new().argument(transport), "50");
         let mut server = setup.start();
         let mut client = RawClient::connect(&server.socket());
