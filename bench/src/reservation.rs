@@ -1,8 +1,8 @@
 //! Compares a server that has `--cpu-request-file` with one that lacks it, under loads that exceed the CPU
 //! request: how long the loads take, and what other pods lose.
 //!
-//! Both servers have the same generated pods, and cgroups with the CPU share of the chart's request. The other
-//! pods are spinning processes in cgroups of their own.
+//! Both servers have the same generated pods, and cgroups with the CPU share of the chart's request. The
+//! other pods are spinning processes in cgroups of their own.
 
 use std::path::{Path, PathBuf};
 use std::process::Child;
@@ -171,8 +171,8 @@ impl<'a> ServerPair<'a> {
         Ok(())
     }
 
-    /// Measures both servers, in an order that changes with each round. Each measurement begins while the threads
-    /// of the second server have their reservations, so it includes their switch.
+    /// Measures both servers, in an order that changes with each round. Each measurement begins while the
+    /// threads of the second server have their reservations, so it includes their switch.
     fn in_turn<T>(
         &self,
         step: &str,

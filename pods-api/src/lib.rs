@@ -1,4 +1,4 @@
-//! The program `pods-api`, which serves the pods of one Kubernetes node. `docs/architecture.md` shows how a
+//! The program `pods-api`, which serves the pods of one Kubernetes node. `docs/contributing/architecture.md` shows how a
 //! change and a request go through it.
 //!
 //! This crate creates the parts of the server and connects them. It has no stable interface, and `main` calls

@@ -1,4 +1,5 @@
-//! `cargo xtask schema`: updates the schemas of a pod and a namespace from a version of the Go module k8s.io/api.
+//! `cargo xtask schema`: updates the schemas of a pod and a namespace from a version of the Go module
+//! k8s.io/api.
 //!
 //! It only reads the module's files, so it needs no Go compiler that can build them.
 

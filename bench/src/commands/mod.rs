@@ -89,8 +89,8 @@ enum DevelopmentCommand {
     Chart(ExperimentCommand<()>),
     /// Measure how much a greedy caller slows down another caller.
     Neighbour(ExperimentCommand<()>),
-    /// Compare a server that reserves its CPU request with one that does not, under loads beyond that request.
-    /// Needs root.
+    /// Compare a server that reserves its CPU request with one that does not, under loads beyond that
+    /// request. Needs root.
     Reservation(ExperimentCommand<()>),
     /// Check that clients keep the right pods while a node has faults, and that pods-api does not grow. Needs
     /// root.

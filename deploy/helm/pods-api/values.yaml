@@ -22,8 +22,8 @@ resources:
   limits:
     memory: 768Mi
 
-# Lets calls and exits run before other pods, for as long as the server uses less than its CPU request. They are then as
-# fast on a saturated node as on an idle one. This adds the capability SYS_NICE.
+# Lets calls and exits run before other pods, for as long as the server uses less than its CPU request. They then
+# rarely wait for a CPU on a saturated node. This adds the capability SYS_NICE.
 cpuReservation:
   enabled: false
 

@@ -1,7 +1,7 @@
 //! The parts of pods-api that keep no pods: sockets, HTTP/2, encodings and threads.
 //!
-//! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds the
-//! helpers that the tests of the other crates use.
+//! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds
+//! the helpers that the tests of the other crates use.
 //!
 //! # Modules
 //!

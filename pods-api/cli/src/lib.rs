@@ -1,7 +1,8 @@
-//! The client commands of pods-api: `get`, `lookup`, `doctor`, `inject` and others. The server works without them.
+//! The client commands of pods-api: `get`, `lookup`, `doctor`, `inject` and others. The server works without
+//! them.
 //!
-//! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds the
-//! helpers that the fuzz targets use.
+//! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds
+//! the helpers that the fuzz targets use.
 
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]

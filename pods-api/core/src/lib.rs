@@ -1,10 +1,10 @@
 //! The core of pods-api: stores the pods of one node, and serves them over gRPC.
 //!
-//! `pods-api-sources` sends the store its updates. To follow a pod from there to a socket, read the files in the
-//! order that `docs/architecture.md` gives.
+//! `pods-api-sources` sends the store its updates. To follow a pod from there to a socket, read the files in
+//! the order that `docs/contributing/architecture.md` gives.
 //!
-//! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds the
-//! helpers that the tests of the other crates use.
+//! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds
+//! the helpers that the tests of the other crates use.
 //!
 //! # Modules
 //!

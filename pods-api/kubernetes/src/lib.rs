@@ -1,7 +1,7 @@
 //! The Kubernetes API of pods-api, and the proxy for moved agents. The server's gRPC API works without both.
 //!
-//! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds the
-//! helpers that the tests of the other crates use.
+//! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds
+//! the helpers that the tests of the other crates use.
 //!
 //! # Modules
 //!

@@ -1,5 +1,5 @@
 //! The sources of pods-api: the API server, the kubelet, the manifests, the container runtime, probes and the
-//! kernel. They tell the store in `pods-api-core` what they find.
+//! kernel. They send what they find to the store in `pods-api-core`.
 //!
 //! The build script compiles the eBPF programs, which `source/kernel` embeds.
 //!

@@ -34,7 +34,8 @@ pub(super) struct MissingPods {
 pub(super) struct MissingPodSink {
     shared: Arc<MissingPods>,
     kernel: Arc<KernelView>,
-    /// The tombstones as of the last deletion. They have the accounts of the pods that the store forgets next.
+    /// The tombstones as of the last deletion. They have the accounts of the pods that the store forgets
+    /// next.
     tombstones: Tombstones,
 }
 

@@ -63,8 +63,8 @@ impl Pipeline {
         let processes = programs.as_ref().map(|programs| programs.processes.clone());
         let view = KernelView::new(processes).map_err(AppError::start("the kernel thread"))?;
 
-        // The store notifies the access policy, the lists, the watches, the timeline of the Kubernetes API and
-        // the saver of each change, in this order.
+        // The store notifies the access policy, the lists, the watches, the timeline of the Kubernetes API
+        // and the saver of each change, in this order.
         let missing_pods = MissingPods::load(config, &node);
         let policy = missing_pods.clone().map(|missing_pods| missing_pods.sink(view.clone()));
         let serves_kubernetes_api = config.kubernetes_socket.is_some();

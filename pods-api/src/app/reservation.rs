@@ -1,5 +1,5 @@
-//! The thread `reservation`, which reads the CPU request and decides in each period whether the threads of calls
-//! and exits run first. Also the check `reservation`. See [`pods_api_base::util::reservation`].
+//! The thread `reservation`, which reads the CPU request and decides in each period whether the threads of
+//! calls and exits run first. Also the check `reservation`. See [`pods_api_base::util::reservation`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -84,7 +84,8 @@ impl CpuReservation {
         lock(&self.report).used_up_for
     }
 
-    /// Says whether the threads run first, and why. It is never degraded, because no answer is wrong or missing.
+    /// Says whether the threads run first, and why. It is never degraded, because no answer is wrong or
+    /// missing.
     pub(super) fn check(&self) -> ReadinessCheck {
         let state = lock(&self.report).state.clone();
         check("reservation", CheckState::Ok, describe(&state, &self.threads.refusals()))

@@ -1,9 +1,10 @@
-//! Lets the threads of calls and exits run before other pods, while the server uses less than its CPU request.
+//! Lets the threads of calls and exits run before other pods, while the server uses less than its CPU
+//! request.
 //!
-//! On a saturated node, the scheduler gives a pod its request, but often milliseconds after a thread was woken.
-//! A thread with the policy `SCHED_DEADLINE` runs at once. That policy has a *reservation*: a runtime in each
-//! period. The kernel stops a thread that overruns it, even on an idle node. So the reservations are much larger
-//! than the request, and the server keeps to its request by itself:
+//! On a saturated node, the scheduler gives a pod its request, but often milliseconds after a thread was
+//! woken. A thread with the policy `SCHED_DEADLINE` runs at once. That policy has a *reservation*: a runtime
+//! in each period. The kernel stops a thread that overruns it, even on an idle node. So the reservations are
+//! much larger than the request, and the server keeps to its request by itself:
 //!
 //! - Once in each period, [`Allowance`] decides how much more CPU time the whole process may use.
 //! - [`ReservedThreads`] lets each thread take the policy, and leave it when the process has used that time.

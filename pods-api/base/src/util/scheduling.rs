@@ -39,8 +39,8 @@ pub(super) fn set_normal_policy() -> Result<(), Errno> {
     set_attributes(normal_attributes()?)
 }
 
-/// Lets the calling thread run before all normal ones, for `runtime` in each `period`. A signal handler may call
-/// this.
+/// Lets the calling thread run before all normal ones, for `runtime` in each `period`. A signal handler may
+/// call this.
 pub(super) fn set_deadline_policy(runtime: Duration, period: Duration) -> Result<(), Errno> {
     set_attributes(libc::sched_attr {
         sched_policy: libc::SCHED_DEADLINE as u32,
@@ -58,8 +58,8 @@ fn normal_attributes() -> Result<libc::sched_attr, Errno> {
         size: size_of::<libc::sched_attr>() as u32,
         sched_policy: libc::SCHED_OTHER as u32,
         sched_flags: 0,
-        // The call also sets the nice value, which an operator may have chosen. The kernel keeps that value while
-        // the thread has another policy.
+        // The call also sets the nice value, which an operator may have chosen. The kernel keeps that value
+        // while the thread has another policy.
         sched_nice: rustix::process::getpriority_process(None)?,
         sched_priority: 0,
         sched_runtime: SLICE_NANOS,

@@ -1,4 +1,5 @@
-//! Writes an encoded pod or namespace as the JSON text of the Kubernetes API, in one pass and without a tree of values.
+//! Writes an encoded pod or namespace as the JSON text of the Kubernetes API, in one pass and without a tree
+//! of values.
 //!
 //! The values are those of [`super::pod_to_json`], and the members that the API server always writes. Each
 //! value is written with a comma after it, and the end of an object or a list replaces the last comma.

@@ -103,8 +103,8 @@ impl StatusAddress {
         Ok(status)
     }
 
-    /// Returns `None` if no rule admits this process. The server would count its call as refused, which raises an
-    /// alert.
+    /// Returns `None` if no rule admits this process. The server would count its call as refused, which
+    /// raises an alert.
     fn ask_socket_if_admitted(&self) -> Result<Option<ServerStatus>, ClientError> {
         let address = ServerAddress { socket: Some(self.socket.clone()) };
         let caller = super::in_runtime(async {

@@ -1,7 +1,8 @@
-//! The pods in which root waits until the server has received them, because an entry may apply to them. No I/O.
+//! The pods in which root waits until the server has received them, because an entry may apply to them. No
+//! I/O.
 //!
-//! Root must not wait for a pod that cannot arrive. That is so for all pods of the cluster while the server has
-//! neither credentials nor a kubelet to ask, except for those that it has saved.
+//! Root must not wait for a pod that cannot arrive. That is so for all pods of the cluster while the server
+//! has neither credentials nor a kubelet to ask, except for those that it has saved.
 
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
@@ -16,8 +17,8 @@ pub struct AwaitedPods {
     /// The server's own pod. There, `doctor` must work when no list succeeds. In a node that runs in a pod,
     /// every process seems to be in that pod, which never arrives.
     own: OnceLock<PodUid>,
-    /// `Some` while no other pods than these can arrive. It is set at the start, and the store's thread clears
-    /// it.
+    /// `Some` while no other pods than these can arrive. It is set at the start, and the store's thread
+    /// clears it.
     only: ArcSwapOption<HashSet<PodUid>>,
 }
 

@@ -1,7 +1,7 @@
 //! Decides what the end of an attempt to list and watch means, for pods and for all other objects.
 //!
-//! An API server that starts turns everyone away, until it has read its roles. So a denial is certain only if it
-//! comes after a health check that has found the API server ready.
+//! An API server that starts turns everyone away, until it has read its roles. So a denial is certain only if
+//! it comes after a health check that has found the API server ready.
 
 use super::{ApiServerError, Health, RestartReason};
 
@@ -33,7 +33,8 @@ impl FailureClassifier {
         self.is_ready = false;
     }
 
-    /// Classifies the error that has ended an attempt. Awaits `check` only if the result depends on the health.
+    /// Classifies the error that has ended an attempt. Awaits `check` only if the result depends on the
+    /// health.
     pub async fn classify(&mut self, error: &ApiServerError, check: impl Future<Output = Health>) -> Failure {
         match error.reason() {
             RestartReason::Closed | RestartReason::Silent => Failure::Ended,

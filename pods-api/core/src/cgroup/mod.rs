@@ -1,4 +1,5 @@
-//! Reads the cgroups of pods: which pod and container a path belongs to, and the first process of a container.
+//! Reads the cgroups of pods: which pod and container a path belongs to, and the first process of a
+//! container.
 //!
 //! The server uses this in `source/kernel`, and the client commands when they search `/proc` themselves.
 

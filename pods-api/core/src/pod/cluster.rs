@@ -27,7 +27,8 @@ pub struct ClusterFacts {
 }
 
 impl ClusterFacts {
-    /// The epoch of the watch of pods, if it is open at the cluster that has this checksum of CA certificates.
+    /// The epoch of the watch of pods, if it is open at the cluster that has this checksum of CA
+    /// certificates.
     pub(crate) fn watched_epoch(&self, authorities: u32) -> Option<ClusterEpoch> {
         let is_same = self.cluster.compare(&ClusterSign::Authorities(authorities)) == ClusterMatch::Same;
         (self.feed.is_watching() && is_same).then_some(self.cluster.epoch())

@@ -1,9 +1,9 @@
 //! Decides whether the node has joined another cluster. No I/O.
 //!
-//! After `kubeadm reset`, the same address can lead to another cluster, where resource versions, namespaces and
-//! tokens of the former one mean nothing. Kubernetes has no ID of a cluster, and each part of the server can read
-//! other signs of it. So each keeps a [`ClusterIdentity`], and all follow its one rule: the cluster may be
-//! another one if a sign that was known has changed.
+//! After `kubeadm reset`, the same address can lead to another cluster, where resource versions, namespaces
+//! and tokens of the former one mean nothing. Kubernetes has no ID of a cluster, and each part of the server
+//! can read other signs of it. So each keeps a [`ClusterIdentity`], and all follow its one rule: the cluster
+//! may be another one if a sign that was known has changed.
 //!
 //! | Who | Reads | In another cluster |
 //! |---|---|---|

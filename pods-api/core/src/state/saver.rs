@@ -4,8 +4,8 @@
 //! and to remove the journal. The saver folds it when it is as large as that file, so on average it writes
 //! each change twice.
 //!
-//! Until a fold, the files still have each deleted pod, with the secrets in its environment. So the saver also
-//! folds the journal when it is an hour old, and when the server stops.
+//! Until a fold, the files still have each deleted pod, with the secrets in its environment. So the saver
+//! also folds the journal when it is an hour old, and when the server stops.
 
 use std::io;
 use std::path::PathBuf;

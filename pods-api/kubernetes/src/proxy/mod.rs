@@ -3,8 +3,8 @@
 //! An agent has one address for the Kubernetes API, so everything that it asks must work here. [`route`]
 //! finds out what a request is about. [`plan`] decides whether the cache or the API server answers it, and
 //! [`answer`] carries that out. The cache has the pods of this node, and the own Node and the namespaces
-//! ([`objects`](pods_api_core::objects)). It answers only what RBAC allows ([`authorize`]). Forwarded requests have
-//! the agent's token ([`forward`], [`transport`]).
+//! ([`objects`](pods_api_core::objects)). It answers only what RBAC allows ([`authorize`]). Forwarded
+//! requests have the agent's token ([`forward`], [`transport`]).
 //!
 //! All of this runs on the thread `http`, which holds no lock while it waits. Other threads only read the
 //! report.

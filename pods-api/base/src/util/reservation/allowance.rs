@@ -1,7 +1,7 @@
 //! Decides once in each period whether the threads run first, and for how much CPU time. Does no I/O.
 //!
-//! The threads run first in a period if the process has used less than its request in the one before. So under
-//! a steady load they stay in one policy, and under any load each switches at most twice in a period.
+//! The threads run first in a period if the process has used less than its request in the one before. So
+//! under a steady load they stay in one policy, and under any load each switches at most twice in a period.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 /// lists in a row would use up a request of 50m.
 pub const PERIOD: Duration = Duration::from_secs(1);
 
-/// How long a thread can run on after the limit. Its timer fires at a tick of the kernel, which can take 10 ms.
+/// How long a thread can run on after the limit. Its timer fires at a tick of the kernel, which can take
+/// 10 ms.
 const OVERSHOOT: Duration = Duration::from_millis(15);
 
 /// The most that the threads reserve of each CPU in a period. By default, the kernel grants 85 to 95%.

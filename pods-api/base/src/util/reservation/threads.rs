@@ -1,16 +1,17 @@
 //! Moves threads into the policy `SCHED_DEADLINE`, and out of it before the kernel would stop them.
 //!
-//! A thread changes only its own policy, because some kernels lose the reservation of a thread that leaves the
-//! policy while it sleeps. It does so in the handler of a signal, so it can leave in the middle of any work.
-//! The signal has three senders:
+//! A thread changes only its own policy, because some kernels lose the reservation of a thread that leaves
+//! the policy while it sleeps. It does so in the handler of a signal, so it can leave in the middle of any
+//! work. The signal has three senders:
 //!
 //! - [`ReservedThreads::apply`] sends it after a decision, if the thread has to change.
-//! - While the thread has the policy, a timer sends it at each tick of the kernel that finds the thread running.
-//! - A thread can run only between the ticks, for example for a client that calls every 20 ms. So it also calls
-//!   [`leave_if_used_up`] before it sleeps.
+//! - While the thread has the policy, a timer sends it at each tick of the kernel that finds the thread
+//!   running.
+//! - A thread can run only between the ticks, for example for a client that calls every 20 ms. So it also
+//!   calls [`leave_if_used_up`] before it sleeps.
 //!
-//! Each atomic value stands alone, so all accesses are relaxed. The kernel orders a signal after the writes of
-//! its sender.
+//! Each atomic value stands alone, so all accesses are relaxed. The kernel orders a signal after the writes
+//! of its sender.
 
 #![allow(unsafe_code, reason = "rustix lacks signal handlers, tgkill and timers of CPU time")]
 
@@ -79,8 +80,8 @@ impl ReservedThreads {
     pub(super) fn new() -> io::Result<&'static Self> {
         static HANDLER: OnceLock<signal_hook::SigId> = OnceLock::new();
         if HANDLER.get().is_none() {
-            // SAFETY: the handler only uses atomic values, `MEMBER` and system calls. It does not allocate, lock
-            // or panic, and the library restores `errno`.
+            // SAFETY: the handler only uses atomic values, `MEMBER` and system calls. It does not allocate,
+            // lock or panic, and the library restores `errno`.
             let handler = unsafe { signal_hook::low_level::register(signal_number(), handle_signal) }?;
             HANDLER.get_or_init(|| handler);
         }
@@ -211,8 +212,8 @@ pub fn process_cpu_time() -> Duration {
     clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
-/// Returns a real-time signal, because the kernel queues those. It would merge an ordinary signal with a pending
-/// one of the timer, and newer kernels drop that when the timer is deleted.
+/// Returns a real-time signal, because the kernel queues those. It would merge an ordinary signal with a
+/// pending one of the timer, and newer kernels drop that when the timer is deleted.
 fn signal_number() -> c_int {
     libc::SIGRTMIN()
 }
@@ -223,7 +224,8 @@ fn handle_signal() {
     }
 }
 
-/// Starts a timer that signals `thread`, which must be the calling one, while it runs. Returns the timer's ID.
+/// Starts a timer that signals `thread`, which must be the calling one, while it runs. Returns the timer's
+/// ID.
 ///
 /// This uses the system calls, because a signal handler may not call the C library's `timer_create`.
 fn start_timer(thread: Pid) -> Result<c_int, Errno> {
@@ -258,8 +260,9 @@ fn nanos(duration: Duration) -> u64 {
 /// Replaces the C library's function for the whole program, and so for `std::thread::yield_now`.
 ///
 /// With `SCHED_DEADLINE`, a yield stops a thread for the rest of its period. But the channels and locks of
-/// several libraries yield while they wait for another thread. A short sleep lets that thread run, too. A member
-/// also sleeps while it has the normal policy, because a signal could change that just before the system call.
+/// several libraries yield while they wait for another thread. A short sleep lets that thread run, too. A
+/// member also sleeps while it has the normal policy, because a signal could change that just before the
+/// system call.
 // SAFETY: the signature is that of the C library, and the function does what POSIX requires of it.
 #[unsafe(no_mangle)]
 extern "C" fn sched_yield() -> c_int {

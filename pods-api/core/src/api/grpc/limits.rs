@@ -21,7 +21,8 @@ pub(super) const TOWER_CALL_BYTES: usize = 512 << 10;
 /// one.
 pub(super) const SMALL_CALL_BYTES: usize = 32 << 10;
 
-/// What handling an HTTP/2 event costs, in the unit of [`WorkBudget`](pods_api_base::net::transport::WorkBudget).
+/// What handling an HTTP/2 event costs, in the unit of
+/// [`WorkBudget`](pods_api_base::net::transport::WorkBudget).
 pub(super) const EVENT_COST: usize = 512;
 
 /// What each byte of a request's header section costs. Parsing field masks and selectors takes the most time,

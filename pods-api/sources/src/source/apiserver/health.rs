@@ -18,7 +18,8 @@ use super::{ApiServerConfig, ApiServerReport};
 /// How long a watch may be silent before the source asks whether the API server works.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The health of the source. A method that returns an [`Update`] leaves it to its caller to send it to the store.
+/// The health of the source. A method that returns an [`Update`] leaves it to its caller to send it to the
+/// store.
 pub(super) struct SourceHealth {
     pub(super) report: ApiServerReport,
     /// The report that other threads read.
@@ -51,7 +52,8 @@ impl SourceHealth {
         health
     }
 
-    /// Records that the watch is open. Returns no update if the source was connected, and has only reopened it.
+    /// Records that the watch is open. Returns no update if the source was connected, and has only reopened
+    /// it.
     pub(super) fn record_watch(&mut self, pods: usize) -> Option<Update> {
         self.report.watches += 1;
         self.failures.reset();
@@ -98,7 +100,8 @@ impl SourceHealth {
         self.send_feed(PodFeed::Failed);
     }
 
-    /// Finds out what an error means. Its message advises no permission while the API server says that it starts.
+    /// Finds out what an error means. Its message advises no permission while the API server says that it
+    /// starts.
     pub(super) async fn judge(&mut self, error: &ApiServerError, connect: &Connect<Client>) -> EndedAttempt {
         let check = async {
             let check = async { Requests::connect(connect).await.ok()?.check_health().await };

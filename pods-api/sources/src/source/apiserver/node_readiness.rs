@@ -1,5 +1,5 @@
-//! Polls the Node's condition `Ready` while the store asks for it. [`pod::outage`](pods_api_core::pod::outage) says
-//! why.
+//! Polls the Node's condition `Ready` while the store asks for it.
+//! [`pod::outage`](pods_api_core::pod::outage) says why.
 
 use std::convert::Infallible;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Applies the answers to the requests for the own Node: its readiness, its addresses, and which cluster it is in.
+//! Applies the answers to the requests for the own Node: its readiness, its addresses, and which cluster it
+//! is in.
 
 use std::net::IpAddr;
 
@@ -19,7 +20,8 @@ pub(super) struct OwnNode {
 }
 
 impl OwnNode {
-    /// Applies the answer to a request for the Node. Returns whether the cluster may be another one than before.
+    /// Applies the answer to a request for the Node. Returns whether the cluster may be another one than
+    /// before.
     pub(super) fn apply(
         &mut self,
         answer: NodeAnswer,

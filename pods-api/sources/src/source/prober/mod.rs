@@ -1,7 +1,8 @@
 //! The `readiness` thread: runs the probes that the store asks for, and sends it each outcome.
 //!
-//! [`pod::outage`](pods_api_core::pod::outage) decides what to probe, and what an outcome means. A pod is untrusted:
-//! each probe is a task of its own, with limits on its time and bytes, and nothing of a response is logged.
+//! [`pod::outage`](pods_api_core::pod::outage) decides what to probe, and what an outcome means. A pod is
+//! untrusted: each probe is a task of its own, with limits on its time and bytes, and nothing of a response
+//! is logged.
 //!
 //! Where the kubelet's prober has a verdict, this one has the same verdict or none. The test in `oracle`
 //! checks that.
