@@ -20,40 +20,49 @@ pub enum Failure {
     OwnFault,
 }
 
-/// Classifies the failures of one [`Reflector`](super::Reflector).
+/// Confirms the faults of one [`Reflector`](super::Reflector), for a caller that drops its objects after one.
 #[derive(Debug, Default)]
-pub struct FailureClassifier {
+pub(crate) struct FailureClassifier {
     /// Whether a health check has found the API server ready, and nothing since then contradicts that.
     is_ready: bool,
 }
 
+impl Failure {
+    /// Classifies an error without a health check, so the result is never [`Failure::Unconfirmed`].
+    pub fn of(error: &ApiServerError) -> Self {
+        match error.reason() {
+            RestartReason::Closed | RestartReason::Silent => Self::Ended,
+            RestartReason::Expired => Self::Expired,
+            RestartReason::Unreachable | RestartReason::Refused => Self::Outage,
+            RestartReason::Denied | RestartReason::Malformed | RestartReason::TooLarge => Self::OwnFault,
+        }
+    }
+}
+
 impl FailureClassifier {
     /// Records that a watch is open. The next failure needs a new health check.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.is_ready = false;
     }
 
     /// Classifies the error that has ended an attempt. Awaits `check` only if the result depends on the
     /// health.
-    pub async fn classify(&mut self, error: &ApiServerError, check: impl Future<Output = Health>) -> Failure {
-        match error.reason() {
-            RestartReason::Closed | RestartReason::Silent => Failure::Ended,
-            RestartReason::Expired => {
-                self.reset();
-                Failure::Expired
-            }
-            RestartReason::Unreachable | RestartReason::Refused => {
-                self.reset();
-                Failure::Outage
-            }
-            RestartReason::Denied | RestartReason::Malformed | RestartReason::TooLarge => {
-                if self.is_ready {
-                    return Failure::OwnFault;
-                }
+    pub(crate) async fn classify(
+        &mut self,
+        error: &ApiServerError,
+        check: impl Future<Output = Health>,
+    ) -> Failure {
+        match Failure::of(error) {
+            Failure::OwnFault if !self.is_ready => {
                 let health = check.await;
                 self.is_ready = health == Health::Ready;
                 Failure::Unconfirmed(health)
             }
+            failure @ (Failure::Expired | Failure::Outage) => {
+                self.reset();
+                failure
+            }
+            failure => failure,
         }
     }
 }

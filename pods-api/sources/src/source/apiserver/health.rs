@@ -6,8 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use kube_client::Client;
 use pods_api_core::apiserver::{
-    ApiServerError, Availability, Connect, Failure, FailureClassifier, Health, Requests, RestartReason,
-    SLOW_RESPONSE,
+    ApiServerError, Availability, Connect, Failure, Health, Requests, RestartReason, SLOW_RESPONSE,
 };
 use pods_api_core::pod::{ArcCell, ClusterFacts, PodFeed, SourceId, Update};
 use tokio::sync::watch;
@@ -25,7 +24,6 @@ pub(super) struct SourceHealth {
     /// The report that other threads read.
     pub(super) status: Arc<ArcCell<ApiServerReport>>,
     facts: watch::Sender<ClusterFacts>,
-    failures: FailureClassifier,
     /// The health checks since the last watch.
     availability: Availability,
 }
@@ -45,7 +43,6 @@ impl SourceHealth {
             status: Arc::new(ArcCell::new(report.clone())),
             report,
             facts: config.facts.clone(),
-            failures: FailureClassifier::default(),
             availability: Availability::default(),
         };
         health.send_feed(PodFeed::Connecting);
@@ -56,7 +53,6 @@ impl SourceHealth {
     /// it.
     pub(super) fn record_watch(&mut self, pods: usize) -> Option<Update> {
         self.report.watches += 1;
-        self.failures.reset();
         self.availability = Availability::default();
         if self.report.is_connected {
             self.send_feed(if self.report.problem.is_none() { PodFeed::Current } else { PodFeed::Stalled });
@@ -102,20 +98,25 @@ impl SourceHealth {
 
     /// Finds out what an error means. Its message advises no permission while the API server says that it
     /// starts.
+    ///
+    /// Only that advice depends on the health. A check after other errors would delay the saved pods, and run
+    /// a failing credential plugin twice.
     pub(super) async fn judge(&mut self, error: &ApiServerError, connect: &Connect<Client>) -> EndedAttempt {
-        let check = async {
-            let check = async { Requests::connect(connect).await.ok()?.check_health().await };
-            let check = timeout(SLOW_RESPONSE, check).await.unwrap_or_default();
-            self.availability.record(check, Instant::now());
-            self.availability.health
+        let is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
+        let problem = if is_forbidden && self.check(connect).await == Health::Starting {
+            error.describe_unconfirmed()
+        } else {
+            error.to_string()
         };
-        let failure = self.failures.classify(error, check).await;
-        let problem = match failure {
-            Failure::Unconfirmed(Health::Starting) => error.describe_unconfirmed(),
-            _ => error.to_string(),
-        };
-        self.report.is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
-        EndedAttempt { reason: error.reason(), failure, problem }
+        self.report.is_forbidden = is_forbidden;
+        EndedAttempt { reason: error.reason(), failure: Failure::of(error), problem }
+    }
+
+    async fn check(&mut self, connect: &Connect<Client>) -> Health {
+        let check = async { Requests::connect(connect).await.ok()?.check_health().await };
+        let check = timeout(SLOW_RESPONSE, check).await.unwrap_or_default();
+        self.availability.record(check, Instant::now());
+        self.availability.health
     }
 
     /// Records the end of an attempt, and logs a new problem.

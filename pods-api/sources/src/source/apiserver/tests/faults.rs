@@ -174,6 +174,8 @@ async fn next_connection_uses_new_credentials() {
     fixture.eventually_problem("rejects the credentials").await;
     assert!(!fixture.store().has_set);
     assert_eq!(fixture.facts.borrow().feed, PodFeed::Rejected);
+    // A health check would get credentials, too, and so double the load on their provider.
+    assert_eq!(fixture.server.count("/readyz"), 0);
     *fixture.token.lock().unwrap() = "new";
     fixture.eventually_equal().await;
 }
@@ -203,6 +205,20 @@ async fn api_server_that_starts_causes_no_advice_to_grant_a_permission() {
     assert!(problem.contains("it is starting") && !problem.contains("grant"), "{problem}");
     // No API server starts for so long.
     fixture.eventually_problem("grant this user").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn start_of_the_api_server_is_noticed_after_another_fault() {
+    let fixture = Fixture::start(|cluster| cluster.required_token = Some("new"));
+    fixture.eventually_problem("rejects the credentials").await;
+    // For longer than an API server starts, and then one starts.
+    sleep(120 * SECOND).await;
+    fixture.server.change(|cluster| {
+        cluster.required_token = None;
+        cluster.is_starting = true;
+        cluster.forbids_server = true;
+    });
+    fixture.eventually_problem("it is starting").await;
 }
 
 #[tokio::test(start_paused = true)]
