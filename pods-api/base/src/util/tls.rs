@@ -4,9 +4,9 @@
 //! Go clients and the API server prefer that group, and send their key share for it. Without it, rustls asks
 //! for P-384, which costs both sides a round trip and more CPU time.
 //!
-//! The provider aws-lc-rs has the group, too. But if a program enables both providers of rustls, each
-//! `builder()` in it panics, and aws-lc-rs adds minutes to a build. The crate `ml-kem` is portable Rust, so
-//! it runs on every CPU.
+//! The provider aws-lc-rs has the group, too. docs/contributing/design.md says why pods-api does not use it.
+//! Do not enable it beside `ring`: with both providers, each `builder()` of rustls panics. The crate `ml-kem`
+//! is portable Rust, so it runs on every CPU.
 
 use std::io;
 use std::sync::Arc;
