@@ -4,6 +4,7 @@ pub mod annotations;
 mod canonical;
 #[cfg(test)]
 mod complete;
+pub mod decode;
 mod encode;
 mod future_fields;
 mod json;

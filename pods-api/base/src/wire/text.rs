@@ -8,10 +8,10 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use pods_api_proto::k8s::io::api::core::v1::Pod;
-use prost::Message as _;
 use prost_reflect::{Kind, MessageDescriptor};
 
 use super::canonical::canonical_pod;
+use super::decode;
 use super::varint::{DecodeError, Fields, put_length_field, put_nested};
 
 /// Replaces each byte that is not part of a valid sequence with U+FFFD, as the API server does in JSON.
@@ -30,7 +30,7 @@ pub fn repair_text(bytes: &[u8]) -> Cow<'_, str> {
 
 /// Decodes a Pod from another server, whose text may not be UTF-8.
 pub fn decode_pod(pod: &Bytes) -> Result<Pod, prost::DecodeError> {
-    Pod::decode(pod.clone()).or_else(|error| Pod::decode(canonical_pod(pod).map_err(|_| error)?))
+    decode::pod(pod).or_else(|error| decode::pod(&canonical_pod(pod).map_err(|_| error)?))
 }
 
 /// Appends a message to `out`, with the text of all its string fields repaired. The schema must not be
@@ -58,6 +58,7 @@ pub fn repair_message(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use prost::Message as _;
 
     use super::*;
     use crate::wire::pod_to_json;

@@ -105,8 +105,10 @@ struct ServerAddress {
 /// Runs a client command, and prints its error. Returns 0 after success, 64 for an invalid command line, and
 /// 1 for any other error. `program` returns the definition of the whole command line, which the manual pages
 /// are made from.
+///
+/// If this function were generic, the caller's crate would compile all commands, at its level of optimisation.
 #[must_use]
-pub fn run(command: Command, program: impl FnOnce() -> clap::Command) -> ExitCode {
+pub fn run(command: Command, program: fn() -> clap::Command) -> ExitCode {
     let outcome = match command {
         Command::Get(get) => in_runtime(get.run()),
         Command::Lookup(lookup) => in_runtime(lookup.run()),

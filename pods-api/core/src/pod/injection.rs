@@ -2,8 +2,7 @@
 
 use std::net::IpAddr;
 
-use pods_api_proto::k8s::io::api::core::v1;
-use prost::Message as _;
+use pods_api_base::wire::decode;
 
 /// The label that makes a pod an agent.
 pub const VIEW_LABEL: &str = "pods-api/view";
@@ -23,7 +22,7 @@ pub struct Injection {
 impl Injection {
     /// Reads an encoded PodSpec. `None` if the pod is not injected.
     pub fn of(spec: &[u8]) -> Option<Self> {
-        let spec = v1::PodSpec::decode(spec).ok()?;
+        let spec = decode::spec(spec).ok()?;
         let volume = spec.volumes.iter().find(|volume| volume.name() == DIRECTORY_VOLUME)?;
         volume.volume_source.as_ref()?.host_path.as_ref()?;
         let alias =

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use pods_api_base::wire::annotations::{CONFIG_HASH, CONFIG_SEEN};
+use pods_api_base::wire::decode;
 use pods_api_base::wire::splice::PodEdit;
-use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use prost::Message as _;
 
 use super::id::{Namespace, PodName, PodUid};
 use super::update::SourcePod;
@@ -46,7 +45,7 @@ pub struct IdentityRank {
 impl KubeletIdentity {
     /// The identity of a static pod that the kubelet or the API server has.
     pub(super) fn of(pod: &SourcePod) -> Self {
-        let metadata = v1::Pod::decode(&*pod.pod).ok().and_then(|pod| pod.metadata).unwrap_or_default();
+        let metadata = decode::pod(&pod.pod).ok().and_then(|pod| pod.metadata).unwrap_or_default();
         Self {
             uid: pod.uid.clone(),
             namespace: pod.namespace.clone(),

@@ -16,9 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pods_api_base::wire::PodView;
+use pods_api_base::wire::{PodView, decode};
 use pods_api_proto::k8s::io::api::core::v1;
-use prost::Message as _;
 use tokio::sync::watch;
 
 use super::id::PodUid;
@@ -451,7 +450,7 @@ fn has_mark(base: Option<&Base>) -> bool {
 /// The readiness of the started containers in a report. Without a result, the container of a marked pod would
 /// keep the readiness that it was last shown with.
 fn results_of_kubelet(report: &[u8]) -> Vec<ProbeResult> {
-    let status = v1::PodStatus::decode(status_of(report).unwrap_or_default()).unwrap_or_default();
+    let status = decode::status(status_of(report).unwrap_or_default()).unwrap_or_default();
     let entries = status.init_container_statuses.iter().chain(&status.container_statuses);
     let result = |entry: &v1::ContainerStatus| {
         let (_, id) = entry.container_id().split_once("://")?;

@@ -4,8 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use pods_api_proto::k8s::io::api::core::v1;
-use prost::Message as _;
+use pods_api_base::wire::decode;
 
 use super::container::ContainerRef;
 use super::id::ContainerId;
@@ -54,7 +53,7 @@ impl RuntimeState {
         if reported.received <= pod.listed_at() {
             return false;
         }
-        let status = status_of(&reported.pod).and_then(|status| v1::PodStatus::decode(status).ok());
+        let status = status_of(&reported.pod).and_then(|status| decode::status(status).ok());
         status.is_some_and(|status| runs_unknown_container(&status, pod))
     }
 

@@ -4,10 +4,9 @@
 //! them has sent a request. The agent is taken to be the *default container*, as in kubectl: that of the
 //! annotation, or else the first one.
 
-use pods_api_base::wire::without_scheme;
+use pods_api_base::wire::{decode, without_scheme};
 use pods_api_core::pod::Record;
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStatus, Pod};
-use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
@@ -53,7 +52,7 @@ impl AgentRun {
 }
 
 fn default_container(record: &Record) -> Option<ContainerStatus> {
-    let Pod { metadata, spec, status } = Pod::decode(record.pod_bytes()).ok()?;
+    let Pod { metadata, spec, status } = decode::pod(record.pod_bytes()).ok()?;
     let containers = spec?.containers;
     let named = metadata?.annotations.remove(DEFAULT_CONTAINER);
     let default = containers.iter().find(|container| container.name == named).or(containers.first())?;

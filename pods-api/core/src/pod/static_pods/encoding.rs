@@ -4,8 +4,7 @@
 //! compares bytes, so a change of the source would otherwise be an event.
 
 use bytes::Bytes;
-use pods_api_base::wire::{encode_pod, parse_json, pod_to_json};
-use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_base::wire::{decode, encode_pod, parse_json, pod_to_json};
 use prost::Message as _;
 
 use crate::pod::reported::status_of;
@@ -22,7 +21,7 @@ pub(super) fn encoded_as_manifest(pod: &SourcePod) -> SourcePod {
 
 /// Encodes a pod again by way of JSON. `None` if that fails or would lose a field.
 fn encode_again(pod: &[u8]) -> Option<Bytes> {
-    let has_unknown_fields = v1::Pod::decode(pod).ok()?.encoded_len() != pod.len();
+    let has_unknown_fields = decode::pod(pod).ok()?.encoded_len() != pod.len();
     if has_unknown_fields {
         return None;
     }

@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use jiff::SignedDuration;
 use pods_api_base::wire::annotations::CONFIG_SEEN;
-use pods_api_base::wire::{PodEdit, pod_to_json};
-use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_base::wire::{PodEdit, decode, pod_to_json};
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use prost::Message as _;
 
 use super::edit::{EditAge, grace_period};
 use super::encoding::encoded_as_manifest;
@@ -461,7 +459,7 @@ impl KubeletPodSearch<'_> {
 
     fn metadata(&self) -> &ObjectMeta {
         self.metadata.get_or_init(|| {
-            v1::Pod::decode(&*self.manifest.pod).ok().and_then(|pod| pod.metadata).unwrap_or_default()
+            decode::pod(&self.manifest.pod).ok().and_then(|pod| pod.metadata).unwrap_or_default()
         })
     }
 }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pods_api_base::wire::{PodView, with_future_fields};
+use pods_api_base::wire::{PodView, decode, with_future_fields};
 use prost::{DecodeError, Message as _};
 
 use super::choice::is_behind;
@@ -98,11 +98,11 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         return Ok(as_reported(evidence));
     }
 
-    let reported = encoded.report.map(v1::PodStatus::decode).transpose()?;
+    let reported = encoded.report.map(decode::status).transpose()?;
     let previous = decode_previous(evidence, encoded.shown, reported.as_ref());
     // Decoding the spec costs the most, and the rules need it only if they may have to edit the report.
     let needs_spec = has_own_facts || is_report_behind(reported.as_ref(), previous.as_ref());
-    let pod = if needs_spec { v1::Pod::decode(evidence.pod)? } else { v1::Pod::default() };
+    let pod = if needs_spec { decode::pod(evidence.pod)? } else { v1::Pod::default() };
 
     // If a kubelet is cut off, the node controller marks its pods as not ready. While this server ignores
     // that mark, the rules start from a copy of the report without it.
@@ -216,7 +216,7 @@ fn decode_previous(
     shown: Option<&[u8]>,
     reported: Option<&v1::PodStatus>,
 ) -> Option<v1::PodStatus> {
-    let previous = v1::PodStatus::decode(shown?).ok()?;
+    let previous = decode::status(shown?).ok()?;
     if is_of_removed_manifest(evidence, reported, &previous) {
         return None;
     }

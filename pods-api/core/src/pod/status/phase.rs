@@ -4,7 +4,7 @@
 //! server moves it forward, and only with proof: to `Running` with the start of a regular container, and to a
 //! final phase if nothing more can run.
 
-use prost::Message as _;
+use pods_api_base::wire::decode;
 
 use super::conditions::is_initialized;
 use super::containers::DerivedContainer;
@@ -123,7 +123,7 @@ fn may_be_pending_again(context: &Context<'_>, containers: &[DerivedContainer<'_
 
 /// Whether the kubelet may start a container of this encoded Pod without any other change before.
 pub fn awaits_start(pod: &[u8]) -> bool {
-    let status = status_of(pod).and_then(|status| v1::PodStatus::decode(status).ok()).unwrap_or_default();
+    let status = status_of(pod).and_then(|status| decode::status(status).ok()).unwrap_or_default();
     let has_failed = |it| entry::terminated(it).is_some_and(|exit| exit.exit_code() != 0);
     !is_terminal(status.phase())
         && (status.phase() != RUNNING

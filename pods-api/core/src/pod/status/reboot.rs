@@ -3,7 +3,7 @@
 //! The kubelet keeps statuses only in memory. After a boot, it runs every static pod, and every other pod
 //! that has no final phase in the API server.
 
-use pods_api_base::wire::{PodView, with_future_fields};
+use pods_api_base::wire::{PodView, decode, with_future_fields};
 use prost::Message as _;
 
 use super::choice::{choose, is_ahead};
@@ -28,7 +28,7 @@ pub fn revise_saved(saved: SourcePod, has_rebooted: bool, now: Now) -> SourcePod
     if !may_be_wrong || !shows_running_container(&saved.pod) {
         return saved;
     }
-    let Ok(mut pod) = v1::Pod::decode(&*saved.pod) else { return saved };
+    let Ok(mut pod) = decode::pod(&saved.pod) else { return saved };
     let mut status = pod.status.take().unwrap_or_default();
     let facts = PodFacts::new(&pod);
 

@@ -3,13 +3,12 @@
 use std::borrow::Borrow;
 
 use bytes::Bytes;
-use pods_api_base::wire::Mask;
 use pods_api_base::wire::annotations::INITIAL_EVENTS_END;
+use pods_api_base::wire::{Mask, decode};
 use pods_api_core::columns::{COLUMNS, PodRow, Shown, creation_time};
 use pods_api_core::pod::{NodeUid, Now, Revision};
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
-use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::form::Form;
@@ -194,11 +193,11 @@ impl PodFormat {
     /// reveal others.
     fn visible_pod(&self, pod: &ServedPod) -> Pod {
         // A pod that does not decode has empty cells.
-        let whole = Pod::decode(pod.record.pod_bytes()).unwrap_or_default();
+        let whole = decode::pod(pod.record.pod_bytes()).unwrap_or_default();
         if self.visible.is_all() {
             return whole;
         }
-        let mut visible = Pod::decode(pod.record.projection(&self.visible)).unwrap_or_default();
+        let mut visible = decode::pod(&pod.record.projection(&self.visible)).unwrap_or_default();
         if self.visible.contains("metadata.creationTimestamp") {
             // The creation time of a static pod follows from other fields, which can be hidden.
             let created = creation_time(&whole).map(|seconds| Time { seconds: Some(seconds), nanos: None });
@@ -267,6 +266,7 @@ mod tests {
     use pods_api_base::wire::PodEdit;
     use pods_api_core::pod::testing::{PodSketch, record_of};
     use pods_api_proto::k8s::io::api::core::v1::PodStatus;
+    use prost::Message as _;
 
     use super::*;
 

@@ -3,10 +3,9 @@
 use bytes::Bytes;
 use pods_api_base::wire::annotations::{CONFIG_HASH, CONFIG_MIRROR, CONFIG_SEEN, CONFIG_SOURCE};
 use pods_api_base::wire::varint::{text_of, valid_fields};
-use pods_api_base::wire::{Mask, PodEdit, PodView, format_rfc3339, number};
+use pods_api_base::wire::{Mask, PodEdit, PodView, decode, format_rfc3339, number};
 use pods_api_core::columns::creation_time;
 use pods_api_core::pod::{NodeUid, Record, Revision};
-use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use prost::Message as _;
 
@@ -60,7 +59,7 @@ pub(super) fn served_metadata(
 /// The creation time that follows from the other fields of a pod, in Unix seconds. `None` if there is none,
 /// or RFC 3339 cannot express it.
 fn derived_creation_time(record: &Record) -> Option<i64> {
-    let pod = Pod::decode(record.pod_bytes()).ok()?;
+    let pod = decode::pod(record.pod_bytes()).ok()?;
     creation_time(&pod).filter(|seconds| format_rfc3339(*seconds).is_some())
 }
 
