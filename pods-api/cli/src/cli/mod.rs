@@ -106,7 +106,7 @@ struct ServerAddress {
 /// 1 for any other error. `program` returns the definition of the whole command line, which the manual pages
 /// are made from.
 ///
-/// If this function were generic, the caller's crate would compile all commands, at its level of optimisation.
+/// If this function were generic, the caller's crate would compile all commands.
 #[must_use]
 pub fn run(command: Command, program: fn() -> clap::Command) -> ExitCode {
     let outcome = match command {
