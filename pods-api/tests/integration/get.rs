@@ -224,6 +224,20 @@ fn command_waits_for_the_rate_limit() {
 }
 
 #[test]
+fn profiles_hide_no_column_and_no_state() {
+    let uid = rustix::process::geteuid().as_raw();
+    let manifest = pod_manifest(&serde_json::json!({"name": "web"}));
+    for profile in ["no-env", "redacted"] {
+        let rule = format!("--allow=uid={uid},profile={profile}");
+        let server = Setup::new().manifest("web.json", &manifest).argument(&rule).start();
+        let table = get(&server, &["pods", "-A", "-o", "wide", "--show-labels", "--no-headers"]);
+        assert!(table.contains(" 0/1 ") && !table.split_whitespace().any(|cell| cell == "-"), "{table}");
+        let waiting = get(&server, &["containers", "-A", "--state=waiting", "-o", "jsonpath={..pod}"]);
+        assert_eq!(waiting, "web-node-1", "{profile}");
+    }
+}
+
+#[test]
 fn hidden_fields_are_printed_as_hyphens() {
     let uid = rustix::process::geteuid().as_raw();
     let rule = format!("--allow=uid={uid},fields=metadata.name+metadata.namespace+metadata.uid+status.phase");
@@ -253,7 +267,7 @@ fn hidden_fields_are_printed_as_hyphens() {
         "an access rule hides the namespace web from this caller; it shows shop\n"
     );
     let by_state = stderr(&server.client(&["get", "containers", "-A", "--state=running"]));
-    assert!(by_state.contains("containerStatuses.state: an access rule hides it"), "{by_state}");
+    assert!(by_state.contains("containerStatuses.state.running: an access rule hides it"), "{by_state}");
     let containers = server.client(&["get", "containers", "-A"]);
     assert!(
         !containers.status.success() && stderr(&containers).contains("whoami"),

@@ -273,9 +273,15 @@ impl Printable for ShownPod {
     }
 }
 
-/// Returns a field with the states of containers that is not among the `visible` ones.
+/// Returns a field that the state of a container follows from, if it is not among the `visible` ones. The
+/// profiles hide other parts of a state.
 pub(super) fn hidden_state_field(visible: &Mask) -> Option<&'static str> {
-    let fields = ["status.containerStatuses.state", "status.initContainerStatuses.state"];
+    let fields = [
+        "status.containerStatuses.state.running",
+        "status.containerStatuses.state.terminated.exitCode",
+        "status.initContainerStatuses.state.running",
+        "status.initContainerStatuses.state.terminated.exitCode",
+    ];
     fields.into_iter().find(|field| !visible.contains(field))
 }
 

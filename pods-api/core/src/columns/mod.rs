@@ -83,7 +83,11 @@ impl PodRow {
             cell(&["metadata.namespace"], meta.namespace().to_owned()),
             cell(&["metadata.name"], meta.name().to_owned()),
             cell(
-                &["spec.containers.name", "status.containerStatuses.ready", "status.containerStatuses.state"],
+                &[
+                    "spec.containers.name",
+                    "status.containerStatuses.ready",
+                    "status.containerStatuses.state.running",
+                ],
                 format!("{}/{}", summary.ready, summary.containers),
             ),
             cell(&["status.phase"], summary.status),
