@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use pods_api_base::util::defaults::DEFAULT_SOCKET;
 use pods_api_base::util::durations::parse_duration;
-use pods_api_base::wire::{Mask, without_scheme};
+use pods_api_base::wire::{Mask, decode, without_scheme};
 use pods_api_client::{Cache, LogPath, Match, Options, PodExt as _};
 use pods_api_core::columns::{HIDDEN, NONE, Shown};
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
@@ -15,7 +15,6 @@ use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{LookupRequest, LookupResponse};
-use prost::Message as _;
 use serde_json::Value;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -233,7 +232,7 @@ struct LookupOutput {
 
 impl LookupOutput {
     fn new(response: LookupResponse, visible: &Mask) -> Result<Self, ClientError> {
-        let mut pod = ShownPod::new(response.pod.clone(), Pod::decode(response.pod)?, visible);
+        let mut pod = ShownPod::new(response.pod.clone(), decode::pod(&response.pod)?, visible);
         if response.deleted {
             pod = pod.deleted();
         }
