@@ -238,6 +238,27 @@ fn profiles_hide_no_column_and_no_state() {
 }
 
 #[test]
+fn rule_that_hides_one_state_gives_no_count_and_no_selection() {
+    let uid = rustix::process::geteuid().as_raw();
+    let states = ["running", "terminated", "waiting"];
+    for hidden in states {
+        let shown = states.iter().filter(|state| **state != hidden);
+        let shown: Vec<_> = shown.map(|state| format!("status.containerStatuses.state.{state}")).collect();
+        let rule = format!(
+            "--allow=uid={uid},fields=metadata+spec+status.phase+status.initContainerStatuses+\
+             status.containerStatuses.name+status.containerStatuses.ready+{}",
+            shown.join("+")
+        );
+        let manifest = pod_manifest(&serde_json::json!({"name": "web"}));
+        let server = Setup::new().manifest("web.json", &manifest).argument(&rule).start();
+        let table = get(&server, &["pods", "-A", "--no-headers"]);
+        assert_eq!(table.split_whitespace().nth(2), Some("-"), "{table}");
+        let refusal = stderr(&server.client(&["get", "containers", "-A", "--state=waiting"]));
+        assert!(refusal.contains(&format!("containerStatuses.state.{hidden}")), "{refusal}");
+    }
+}
+
+#[test]
 fn hidden_fields_are_printed_as_hyphens() {
     let uid = rustix::process::geteuid().as_raw();
     let rule = format!("--allow=uid={uid},fields=metadata.name+metadata.namespace+metadata.uid+status.phase");

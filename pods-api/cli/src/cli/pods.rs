@@ -279,8 +279,10 @@ pub(super) fn hidden_state_field(visible: &Mask) -> Option<&'static str> {
     let fields = [
         "status.containerStatuses.state.running",
         "status.containerStatuses.state.terminated.exitCode",
+        "status.containerStatuses.state.waiting.reason",
         "status.initContainerStatuses.state.running",
         "status.initContainerStatuses.state.terminated.exitCode",
+        "status.initContainerStatuses.state.waiting.reason",
     ];
     fields.into_iter().find(|field| !visible.contains(field))
 }

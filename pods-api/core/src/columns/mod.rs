@@ -87,6 +87,8 @@ impl PodRow {
                     "spec.containers.name",
                     "status.containerStatuses.ready",
                     "status.containerStatuses.state.running",
+                    "status.containerStatuses.state.terminated.exitCode",
+                    "status.containerStatuses.state.waiting.reason",
                 ],
                 format!("{}/{}", summary.ready, summary.containers),
             ),
