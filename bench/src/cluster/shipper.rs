@@ -2,6 +2,10 @@
 //! API server. Each measurement is a new process of the program in `bench/enrichers`.
 //!
 //! Only the API server and etcd of the node run. The pods have the status of running ones, but no containers.
+//!
+//! Both give each record the same attributes. The time for a record includes neither reading nor printing it.
+//! The example starts from the path of the log, and the processor from the attributes that its receiver has
+//! read from that path. A collector lets the processor enrich a batch of lines from one file at once.
 
 mod deleted_pods;
 mod objects;
