@@ -95,14 +95,13 @@ impl SoakServer {
     }
 
     /// Limits the size of the server's files, so that the kernel kills it in the middle of the next save of
-    /// its pods.
+    /// its pods. The save of another file, such as that of the namespaces, can reach the limit first.
     pub(super) fn kill_in_save(&mut self, node: &TestNode) -> anyhow::Result<()> {
         let pid = Pid::from_child(&self.current.child);
         let pods = self.state("pods");
         wait_for("saved pods", || Ok(pods.exists()))?;
-        let journal = self.state("pods.journal");
-        let journal_bytes = || journal.metadata().map_or(0, |file| file.len());
-        let limit = (journal_bytes() + PART_OF_A_POD).min(pods.metadata()?.len() / 2);
+        let journal_bytes = self.state("pods.journal").metadata().map_or(0, |file| file.len());
+        let limit = (journal_bytes + PART_OF_A_POD).min(pods.metadata()?.len() / 2);
         for (resource, bytes) in [(Resource::Core, 0), (Resource::Fsize, limit)] {
             prlimit(Some(pid), resource, Rlimit { current: Some(bytes), maximum: Some(bytes) })?;
         }
@@ -110,7 +109,7 @@ impl SoakServer {
         let status = self.current.child.wait()?;
         ensure!(status.signal() == Some(Signal::XFSZ.as_raw()), "the server has ended with {status}");
         ensure!(
-            journal_bytes() >= limit || self.unfinished_file()?.is_some(),
+            self.longest_journal()? >= limit || self.unfinished_file()?.is_some(),
             "the server was not killed in a save"
         );
         self.start_next(node)?;
@@ -175,6 +174,13 @@ impl SoakServer {
         let damaged = self.find_file(".unusable")?;
         ensure!(damaged.is_none(), "a saved file was damaged: {damaged:?}");
         wait_for("the removal of unfinished files", || Ok(self.unfinished_file()?.is_none()))
+    }
+
+    /// Returns the size in bytes. The server appends only to journals, and replaces all other files.
+    fn longest_journal(&self) -> io::Result<u64> {
+        let entries = fs::read_dir(self.state(""))?.flatten();
+        let journals = entries.filter(|entry| entry.path().extension().is_some_and(|it| it == "journal"));
+        Ok(journals.filter_map(|entry| Some(entry.metadata().ok()?.len())).max().unwrap_or(0))
     }
 
     fn unfinished_file(&self) -> io::Result<Option<String>> {
