@@ -1,6 +1,6 @@
 # Builds the image of pods-api, with its eBPF programs, on any host:
 #
-#   docker build --tag localhost/pods-api:0.13.0 .
+#   docker build --tag localhost/pods-api:0.14.0 .
 #
 # The image has the same files as that of `cargo xtask image`: the program, its libraries and their licences.
 

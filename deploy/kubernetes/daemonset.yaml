@@ -53,7 +53,7 @@ spec:
       hostNetwork: true
       containers:
         - name: pods-api
-          image: localhost/pods-api:0.13.0
+          image: localhost/pods-api:0.14.0
           args: [serve, --accounts-dir=/etc/pods-api-accounts]
           terminationMessagePolicy: FallbackToLogsOnError
           env:

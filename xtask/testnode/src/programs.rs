@@ -22,7 +22,7 @@ pub const OLDEST_VERSION: &str = "1.29.4";
 pub const VERSION_VARIABLE: &str = "PODS_API_TEST_KUBERNETES";
 /// The other two of the three newest versions of Kubernetes. Their kubelets run with the control plane of
 /// [`VERSION`].
-pub const OTHER_KUBELETS: [&str; 2] = ["1.36.8", "1.38.0-rc.0"];
+pub const OTHER_KUBELETS: [&str; 2] = ["1.36.8", "1.38.0"];
 /// The variable that names one of [`OTHER_KUBELETS`] for [`Version::Newest`]. That node then has
 /// [`CURRENT_CONTAINERD`].
 pub const KUBELET_VARIABLE: &str = "PODS_API_TEST_KUBELET";
