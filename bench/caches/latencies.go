@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 )
 
 // latencies times pods-api and the kubelet. For each line of the standard input, it prints the microseconds of each kind of call
@@ -32,22 +31,14 @@ func latencies(ctx context.Context) {
 		if *samples > 0 {
 			micros["GetPod"], micros["ListPods"] = &[2][]int64{}, &[2][]int64{}
 		}
-		var lookupMicros []int64
 		for range *samples {
 			for _, turn := range rand.Perm(4) {
-				pauseBeforeCall()
+				time.Sleep(30*time.Millisecond + rand.N(50*time.Millisecond))
 				request := []any{wrapperspb.String(string(pods[rand.N(len(pods))].UID)), &emptypb.Empty{}}[turn/2]
 				start, kind := time.Now(), kinds[turn/2]
 				check(servers[turn%2].Invoke(ctx, "/v1alpha1.Pods/"+kind, request, &emptypb.Empty{}))
 				micros[kind][turn%2] = append(micros[kind][turn%2], time.Since(start).Microseconds())
 			}
-			if *lookups {
-				lookupMicros = append(lookupMicros, lookup(ctx, servers[0], pods[rand.N(len(pods))].UID).Microseconds())
-			}
-		}
-		if len(lookupMicros) > 0 {
-			// The kubelet has no lookups, so its GetPod stands in.
-			micros["Lookup"] = &[2][]int64{lookupMicros, micros["GetPod"][1]}
 		}
 		for left := *kills; left > 0; killed++ {
 			if pod := pods[killed%len(pods)]; strings.HasPrefix(pod.Name, "running-") && pod.Status.ContainerStatuses[0].Ready {
@@ -64,18 +55,6 @@ func latencies(ctx context.Context) {
 		}
 		check(json.NewEncoder(os.Stdout).Encode(micros))
 	}
-}
-
-func pauseBeforeCall() {
-	time.Sleep(30*time.Millisecond + rand.N(50*time.Millisecond))
-}
-
-// lookup returns the time of a Lookup by UID, which is the first field of the request.
-func lookup(ctx context.Context, server *grpc.ClientConn, uid types.UID) time.Duration {
-	pauseBeforeCall()
-	start := time.Now()
-	check(server.Invoke(ctx, "/podsapi.v1.Node/Lookup", wrapperspb.String(string(uid)), &emptypb.Empty{}))
-	return time.Since(start)
 }
 
 type exit struct {

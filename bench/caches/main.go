@@ -32,7 +32,6 @@ var (
 	mask       = flag.String("mask", "", "the field mask of the library")
 	kubelet    = flag.String("kubelet", "", "the kubelet's socket, for latencies")
 	samples    = flag.Int("samples", 0, "the calls of each kind in a round of latencies")
-	lookups    = flag.Bool("lookups", false, "whether a round of latencies also has lookups at pods-api")
 	kills      = flag.Int("kills", 0, "the containers to kill in a round of latencies")
 	cgroup     = flag.String("cgroup", "", "the directory of the cgroup that the client joins for latencies")
 )

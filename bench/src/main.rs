@@ -32,7 +32,6 @@ mod namespaces;
 mod neighbour;
 mod peaks;
 mod report;
-mod reservation;
 mod servers;
 mod setup;
 mod soak;

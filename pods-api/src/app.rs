@@ -32,7 +32,6 @@ mod own_socket;
 mod pipeline;
 mod privileges;
 mod reflection;
-mod reservation;
 mod rollout;
 mod saved_rules;
 mod server;
@@ -270,7 +269,6 @@ fn drop_capabilities(config: &Config, has_ebpf: bool) -> Result<(), AppError> {
     let kept = privileges::drop_all_except(privileges::PrivilegedWork {
         socket_group: config.socket_group.is_some(),
         ebpf: has_ebpf && kernel::does_map_access_need_capability(),
-        reservation: config.cpu_request_file.is_some(),
     })?;
     info!(kept, "dropped capabilities");
     Ok(())

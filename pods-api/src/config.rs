@@ -95,8 +95,6 @@ pub(crate) struct Config {
     pub transport: TransportMode,
     /// The number of threads for client connections.
     pub workers: NonZeroUsize,
-    /// The file with the CPU request, if calls and exits should run before other pods.
-    pub cpu_request_file: Option<PathBuf>,
     /// The filter for log messages, in the syntax of `tracing_subscriber`.
     pub log: String,
     /// Whether the log is in JSON.

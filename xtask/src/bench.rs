@@ -19,7 +19,7 @@ const DOCUMENT: &str = "docs/concepts/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
 /// needs several callers that the server can distinguish.
-const EXPERIMENTS: [(&str, bool); 19] = [
+const EXPERIMENTS: [(&str, bool); 18] = [
     ("compare", false),
     ("density", false),
     ("namespaces", true),
@@ -38,7 +38,6 @@ const EXPERIMENTS: [(&str, bool); 19] = [
     ("fleet", true),
     ("moved", true),
     ("chart", true),
-    ("reservation", true),
 ];
 
 /// The arguments of `cargo xtask bench`.
@@ -65,9 +64,7 @@ pub(crate) struct Arguments {
 pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let is_root = rustix::process::geteuid().is_root();
     let is_wanted = |name: &'static str| {
-        // `reservation` has the costs of a value whose gain `chart` shows.
-        let selects = |wanted: &String| wanted == name || (wanted == "chart" && name == "reservation");
-        arguments.experiments.is_empty() || arguments.experiments.iter().any(selects)
+        arguments.experiments.is_empty() || arguments.experiments.iter().any(|wanted| wanted == name)
     };
     setup::ensure(Purpose::Bench)?;
     if is_root && is_wanted("detect") {

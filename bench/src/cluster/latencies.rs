@@ -28,14 +28,12 @@ pub(super) struct Samples {
     pub(super) calls: usize,
     /// The containers to kill.
     pub(super) exits: usize,
-    /// Whether pods-api also gets lookups. They are compared with the kubelet's `GetPod`.
-    pub(super) has_lookups: bool,
 }
 
 impl Samples {
     /// So many calls of each kind, and one exit for every 15 of them.
     pub(super) fn of_calls(calls: usize) -> Self {
-        Self { calls, exits: calls / 15, has_lookups: false }
+        Self { calls, exits: calls / 15 }
     }
 }
 
@@ -57,22 +55,10 @@ impl Latencies {
         let client = GoClient::build(0, setup)?;
         let calls = format!("--samples={}", samples.calls);
         let kills = format!("--kills={}", samples.exits);
-        let lookups = format!("--lookups={}", samples.has_lookups);
         let cgroup = place_processes(node)?.display().to_string();
-        let flags =
-            ["--socket", socket, "--kubelet", KUBELET_SOCKET, &calls, &kills, &lookups, "--cgroup", &cgroup];
+        let flags = ["--socket", socket, "--kubelet", KUBELET_SOCKET, &calls, &kills, "--cgroup", &cgroup];
         let caller = client.caller(node, "latencies", &flags)?;
         Ok(Self { caller, exit_at_rest: None, figures: Figures::new("Latency with grpc-go") })
-    }
-
-    /// Compares the exits of this client with those that an earlier one has measured at rest.
-    pub(super) fn compare_exits_with(&mut self, exit_at_rest: Option<f64>) {
-        self.exit_at_rest = exit_at_rest;
-    }
-
-    /// The p50 of the exits in the last round at rest.
-    pub(super) fn exit_at_rest(&self) -> Option<f64> {
-        self.exit_at_rest
     }
 
     /// Adds one round to the rows of this condition.

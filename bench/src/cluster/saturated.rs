@@ -1,7 +1,6 @@
 //! The [`Latencies`] of pods-api and of the kubelet, at rest and while other pods use all CPUs. pods-api runs
-//! in its pod, or beside the kubelet as a service does. These conditions take turns. Then the chart gets the
-//! value `cpuReservation.enabled`, and loses it again. At the end, the kubelet restarts with the feature gate
-//! `EventedPLEG`, and the exits are measured again.
+//! in its pod, or beside the kubelet as a service does. The conditions take turns. At the end, the kubelet
+//! restarts with the feature gate `EventedPLEG`, and the exits are measured again.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -41,11 +40,10 @@ pub(crate) fn saturate(node: &TestNode, setup: &ExperimentSetup) -> anyhow::Resu
     Ok(())
 }
 
-/// `server` is the process of pods-api. `set_reservation` upgrades the chart, and waits for the new server.
+/// `server` is the process of pods-api.
 pub(crate) fn compare_latencies(
     node: &mut TestNode,
     server: u32,
-    set_reservation: impl Fn(&TestNode, bool) -> anyhow::Result<()>,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     let (rounds, calls) = if setup.is_quick { (1, 150) } else { (3, 300) };
@@ -63,24 +61,7 @@ pub(crate) fn compare_latencies(
         as_service(node, server, || latencies.measure("as a service"))?;
     }
 
-    let exit_at_rest = latencies.exit_at_rest();
     let mut figures = latencies.finish();
-
-    setup.step("turning on the reservation")?;
-    signal_spinning(node, Signal::STOP)?;
-    set_reservation(node, true)?;
-    signal_spinning(node, Signal::CONT)?;
-    setup.wait(SETTLE_TIME)?;
-    let mut latencies = Latencies::start(node, OUR_SOCKET, Samples { has_lookups: true, ..samples }, setup)?;
-    latencies.compare_exits_with(exit_at_rest);
-    for round in 1..=rounds {
-        setup.step(&format!("round {round} of {rounds}: with the reservation"))?;
-        latencies.measure("with the reservation")?;
-    }
-    figures.cells.extend(latencies.finish().cells);
-    signal_spinning(node, Signal::STOP)?;
-    set_reservation(node, false)?;
-
     figures.cells.extend(compare_with_evented_pleg(node, rounds, samples.exits, setup)?.cells);
     Ok(figures)
 }
@@ -93,6 +74,7 @@ fn compare_with_evented_pleg(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<Figures> {
     setup.step("restarting the kubelet with EventedPLEG")?;
+    signal_spinning(node, Signal::STOP)?;
     node.enable_evented_pleg()?;
     let deadline = Instant::now() + SYNC_TIMEOUT;
     while let Err(error) = target(node, KUBELET_SOCKET).and_then(|kubelet| list_pods(&kubelet)) {
@@ -102,8 +84,7 @@ fn compare_with_evented_pleg(
     // The kubelet first syncs each pod.
     setup.wait(2 * SETTLE_TIME)?;
 
-    let mut latencies =
-        Latencies::start(node, OUR_SOCKET, Samples { calls: 0, exits, has_lookups: false }, setup)?;
+    let mut latencies = Latencies::start(node, OUR_SOCKET, Samples { calls: 0, exits }, setup)?;
     for round in 1..=rounds {
         for (condition, signal) in EVENTED_CONDITIONS {
             setup.step(&format!("round {round} of {rounds}: {condition}"))?;

@@ -24,7 +24,6 @@ use crate::launch;
 use crate::namespaces::{NamespaceOptions, namespaces};
 use crate::neighbour::{neighbour, run_greedy_caller};
 use crate::peaks::{PeakOptions, peaks};
-use crate::reservation::reservation;
 use crate::servers::{self, ServeOptions};
 use crate::soak::{SoakOptions, soak};
 use experiment::ExperimentCommand;
@@ -89,9 +88,6 @@ enum DevelopmentCommand {
     Chart(ExperimentCommand<()>),
     /// Measure how much a greedy caller slows down another caller.
     Neighbour(ExperimentCommand<()>),
-    /// Compare a server that reserves its CPU request with one that does not, under loads beyond that
-    /// request. Needs root.
-    Reservation(ExperimentCommand<()>),
     /// Check that clients keep the right pods while a node has faults, and that pods-api does not grow. Needs
     /// root.
     Soak(SoakOptions),
@@ -153,7 +149,6 @@ fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
         Command::Fleet(command) => command.execute(fleet)?,
         Command::Moved(command) => command.execute(moved)?,
         Command::Chart(command) => command.execute(|(), setup| chart(setup))?,
-        Command::Reservation(command) => command.execute(|(), setup| reservation(setup))?,
         Command::Neighbour(command) => command.execute(|(), setup| neighbour(setup))?,
         Command::Soak(options) => soak(&options)?,
         Command::Report(options) => return report::report(&options),

@@ -14,8 +14,7 @@ use crate::cluster::{compare_latencies, pod_cgroup, saturate};
 use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
 use crate::measure::{Latency, Memory};
 use crate::report::{Experiment, Figures, PODS_API, Unit};
-use crate::reservation::has_reserved_threads;
-use crate::setup::{ExperimentSetup, STEP};
+use crate::setup::ExperimentSetup;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/pods-api");
 const PROGRAM: &str = "/usr/local/bin/pods-api";
@@ -24,7 +23,6 @@ const AGENT: &str = "/api/v1/namespaces/default/pods/agent";
 
 /// The time in which a start has no more effect on the costs.
 const SETTLE_TIME: Duration = Duration::from_secs(25);
-const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause before each get.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -59,34 +57,10 @@ pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     saturated.add(row, "API server", Unit::Micros, direct);
     saturated.add(row, "pods-api over API server", Unit::Factor, cached / direct);
     let title = "The chart with its default requests and probes, and one moved agent".to_owned();
-    let latencies =
-        compare_latencies(&mut node, processes[0], |node, is_on| reserve(node, is_on, setup), setup)?;
-    Ok(Experiment { tables: vec![at_rest, saturated, latencies], ..Experiment::new("chart", title) })
-}
-
-fn helm(node: &TestNode, command: &str, values: &str) -> anyhow::Result<()> {
-    let values = format!("--set=agents.enabled=true,image.tag=bench,minReadySeconds=0,{values}");
-    let mut helm = node.command("helm")?;
-    let output =
-        helm.args([command, "pods-api", CHART, "--namespace=kube-system", "--wait", &values]).output()?;
-    ensure!(output.status.success(), "helm {command}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
-}
-
-/// Changes the value `cpuReservation.enabled`, and waits until only a server with that value runs.
-fn reserve(node: &TestNode, is_on: bool, setup: &ExperimentSetup) -> anyhow::Result<()> {
-    let old = process(node, "serve")?;
-    helm(node, "upgrade", &format!("cpuReservation.enabled={is_on}"))?;
-    let deadline = Instant::now() + ROLLOUT_TIMEOUT;
-    loop {
-        let has_old_ended = !Path::new(&format!("/proc/{old}")).exists();
-        let new_value = process(node, "serve").and_then(has_reserved_threads).ok();
-        if has_old_ended && new_value == Some(is_on) {
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "cpuReservation.enabled={is_on} has no effect");
-        setup.wait(STEP)?;
-    }
+    Ok(Experiment {
+        tables: vec![at_rest, saturated, compare_latencies(&mut node, processes[0], setup)?],
+        ..Experiment::new("chart", title)
+    })
 }
 
 fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
@@ -96,7 +70,12 @@ fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
         image.file(&library, &fs::read(&library)?)?;
     }
     node.load_image(image)?;
-    helm(node, "install", "cpuReservation.enabled=false")?;
+    let values = "--set=agents.enabled=true,image.tag=bench,minReadySeconds=0";
+    let output = node
+        .command("helm")?
+        .args(["install", "pods-api", CHART, "--namespace=kube-system", "--wait", values])
+        .output()?;
+    ensure!(output.status.success(), "helm install: {}", String::from_utf8_lossy(&output.stderr));
     node.kubectl(&["create", "clusterrole", "agent", "--verb=get,list,watch", "--resource=pods"])?;
     node.kubectl(&[
         "create",

@@ -41,11 +41,11 @@ pub(crate) fn pods_api_command(
     manifests: &Path,
 ) -> Command {
     let mut command = command(Path::new("setpriv"), cpu);
-    // The most capabilities of the chart. With others, the limits of root would not apply to the server.
+    // The capabilities of the chart. With others, the limits of root would not apply to the server.
     command.args(
         rustix::process::geteuid()
             .is_root()
-            .then_some("--bounding-set=-all,+sys_ptrace,+bpf,+perfmon,+chown,+setuid,+sys_nice"),
+            .then_some("--bounding-set=-all,+sys_ptrace,+bpf,+perfmon,+chown,+setuid"),
     );
     command.arg(program).arg("serve").arg("--socket").arg(socket).arg("--manifests").arg(manifests);
     command.args(["--node-name", NODE_NAME, "--admin", "127.0.0.1:0", "--max-connections", "4096"]);

@@ -79,16 +79,6 @@ impl SimulatedNode {
         program: &ServerProgram,
         further: &[&str],
     ) -> anyhow::Result<RunningServer> {
-        self.start_in(ServerCgroups::create(self.cpu_quota)?, program, further)
-    }
-
-    /// As [`SimulatedNode::start_with`], in these cgroups.
-    pub(crate) fn start_in(
-        &self,
-        cgroups: ServerCgroups,
-        program: &ServerProgram,
-        further: &[&str],
-    ) -> anyhow::Result<RunningServer> {
         let directory = self.directory.path().join(program.name);
         let [socket, manifests, staging] =
             ["pods.sock", "manifests", "staging"].map(|name| directory.join(name));
@@ -104,6 +94,7 @@ impl SimulatedNode {
         }
         command.args(further);
         let pod_changer = PodChanger::new(&manifests, &staging, &self.manifests)?;
+        let cgroups = ServerCgroups::create(self.cpu_quota)?;
         let mut server = RunningServer::spawn(program.name, command, socket, cgroups)?;
         server.pod_changer = Some(pod_changer);
         server.wait_for_pods(self.manifests.len())?;

@@ -26,7 +26,7 @@ pub(crate) struct ServerCgroups {
 #[derive(Debug)]
 pub(crate) struct Cgroup {
     directory: PathBuf,
-    /// The file with the memory peak, the CPU quota or the CPU share.
+    /// The file with the memory peak or the CPU quota.
     file: &'static str,
 }
 
@@ -53,21 +53,10 @@ impl ServerCgroups {
         Ok(Self { memory: Some(memory), cpu: None })
     }
 
-    /// Creates a cgroup with the CPU share that the kubelet gives to a pod with this request.
-    pub(crate) fn with_cpu_request(millicores: u32) -> anyhow::Result<Self> {
-        let cpu = Cgroup::create("cpu", ["cpu.shares", "cpu.weight"])
-            .context("a CPU request needs the right to create cgroups with the cpu controller")?;
-        let shares = millicores * 1024 / 1000;
-        let value =
-            if cpu.file == "cpu.shares" { shares } else { 1 + shares.saturating_sub(2) * 9_999 / 262_142 };
-        cpu.write(cpu.file, &value.to_string())?;
-        Ok(Self { memory: None, cpu: Some(cpu) })
-    }
-
     /// Moves a process into the cgroups. Its later threads and children will be there, too.
     pub(crate) fn add(&self, pid: u32) -> anyhow::Result<()> {
         if let Some(cpu) = &self.cpu {
-            cpu.write("cgroup.procs", &pid.to_string()).context("applying the CPU quota or share")?;
+            cpu.write("cgroup.procs", &pid.to_string()).context("applying the CPU quota")?;
         }
         if let Some(memory) = &self.memory {
             let _ = memory.write("cgroup.procs", &pid.to_string());

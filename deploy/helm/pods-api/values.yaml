@@ -22,11 +22,6 @@ resources:
   limits:
     memory: 768Mi
 
-# Lets calls and exits run before other pods, for as long as the server uses less than its CPU request. They then
-# rarely wait for a CPU on a saturated node. This adds the capability SYS_NICE.
-cpuReservation:
-  enabled: false
-
 # Which clients may call pods-api, and what they see (docs/start/admit.md, docs/reference/access.md).
 access:
   # The agents to admit, each under a name of your choice. A change of an entry restarts no server, and takes about a

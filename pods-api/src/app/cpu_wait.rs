@@ -25,10 +25,9 @@ const MIN_WAIT_FACTOR: u32 = 5;
 /// Less waiting is not worth the advice.
 const MIN_WAIT: Duration = Duration::from_millis(200);
 
-/// What gives the server a CPU sooner.
-const POD_ADVICE: &str = "set the chart's value cpuReservation.enabled, or raise resources.requests.cpu";
-const RESERVING_POD_ADVICE: &str = "see the check `reservation`, or raise resources.requests.cpu";
-const UNIT_ADVICE: &str = "raise CPUWeight= of the systemd unit";
+/// What gives the server a larger share of the CPUs.
+const POD_SETTING: &str = "resources.requests.cpu";
+const UNIT_SETTING: &str = "CPUWeight= of the systemd unit";
 
 /// The statistics of the serving threads.
 pub(super) struct CpuWait {
@@ -78,18 +77,12 @@ impl CpuWait {
     }
 
     /// Says what to do if the threads have mostly waited in the last minutes.
-    pub(super) fn advice(&self, has_reservation: bool) -> Option<String> {
-        let repair = if is_service_of_systemd() {
-            UNIT_ADVICE
-        } else if has_reservation {
-            RESERVING_POD_ADVICE
-        } else {
-            POD_ADVICE
-        };
-        self.advise(self.read()?, repair)
+    pub(super) fn advice(&self) -> Option<String> {
+        let setting = if is_service_of_systemd() { UNIT_SETTING } else { POD_SETTING };
+        self.advise(self.read()?, setting)
     }
 
-    fn advise(&self, now: Reading, repair: &str) -> Option<String> {
+    fn advise(&self, now: Reading, setting: &str) -> Option<String> {
         let oldest = lock(&self.earlier).front().copied()?;
         let running = now.running.saturating_sub(oldest.running);
         let waiting = now.waiting.saturating_sub(oldest.waiting);
@@ -98,7 +91,7 @@ impl CpuWait {
         }
         Some(format!(
             "clients wait longer than this: in the last {}, the serving threads have waited {waiting:.1?} for a CPU, and run \
-             for {running:.1?}; for faster answers on a saturated node, {repair}",
+             for {running:.1?}; for faster answers on a saturated node, raise {setting}",
             format_age(oldest.at, now.at)
         ))
     }
@@ -164,7 +157,7 @@ mod tests {
         }
 
         fn advice(&self) -> Option<String> {
-            self.wait.advise(self.now, POD_ADVICE)
+            self.wait.advise(self.now, POD_SETTING)
         }
     }
 
@@ -175,7 +168,6 @@ mod tests {
         server.pass(2, 1, 15);
         let advice = server.advice().expect("the node has become saturated");
         assert!(advice.contains("waited 1.9s for a CPU, and run for 240.0ms"), "{advice}");
-        assert!(advice.contains("cpuReservation.enabled"), "{advice}");
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod transport;
 pub(crate) use access::access;
 pub(crate) use kernel::{ebpf, kernel};
 pub(crate) use pods::{namespaces, outage, store, watch};
-pub(crate) use process::{caches, checks, cpu_request, cpu_wait, log, memory_limit, process};
+pub(crate) use process::{caches, checks, cpu_wait, log, memory_limit, process};
 pub(crate) use requests::{agents, kubernetes_requests, refusals, requests, shares};
 pub(crate) use scrape::{Families, Scrape};
 pub(crate) use sources::{api_server, clock, manifests, runtime, source_ages, upstream};

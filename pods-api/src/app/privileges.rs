@@ -27,8 +27,6 @@ pub(crate) struct PrivilegedWork {
     pub socket_group: bool,
     /// Write the maps of the eBPF programs. From Linux 5.19 on, this needs no capability.
     pub ebpf: bool,
-    /// Give threads the policy `SCHED_DEADLINE`. The kernel checks the capability at each switch.
-    pub reservation: bool,
 }
 
 /// Why the capabilities cannot be dropped.
@@ -51,7 +49,6 @@ impl PrivilegedWork {
         let mut needed = CapabilitySet::SYS_PTRACE;
         needed.set(CapabilitySet::CHOWN, self.socket_group);
         needed.set(CapabilitySet::BPF, self.ebpf);
-        needed.set(CapabilitySet::SYS_NICE, self.reservation);
         needed
     }
 }
@@ -153,8 +150,8 @@ mod tests {
         let text = |work: PrivilegedWork| names(work.capabilities());
         assert_eq!(text(PrivilegedWork::default()), "CAP_SYS_PTRACE");
         assert_eq!(
-            text(PrivilegedWork { socket_group: true, ebpf: true, reservation: true }),
-            "CAP_CHOWN,CAP_SYS_PTRACE,CAP_SYS_NICE,CAP_BPF"
+            text(PrivilegedWork { socket_group: true, ebpf: true }),
+            "CAP_CHOWN,CAP_SYS_PTRACE,CAP_BPF"
         );
         assert_eq!(names(CapabilitySet::empty()), "none");
     }

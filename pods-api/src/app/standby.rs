@@ -98,7 +98,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
     let access = node.access(config)?;
 
     // Threads keep the capabilities with which they start, so no thread starts before this.
-    privileges::drop_all_except(PrivilegedWork::default())?;
+    privileges::drop_all_except(PrivilegedWork { socket_group: false, ebpf: false })?;
     log.start().map_err(AppError::start("the log thread"))?;
     super::start_threads(&[Blocking::Disk, Blocking::Credentials, Blocking::Dns, Blocking::Other])?;
     if !unknown.is_empty() {

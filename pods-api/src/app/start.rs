@@ -22,7 +22,6 @@ use super::kubernetes::{self, TcpAddresses};
 use super::node::LocalNode;
 use super::objects::ObjectTasks;
 use super::pipeline::Pipeline;
-use super::reservation::CpuReservation;
 use super::socket_store::SocketStore;
 use super::sockets::{Listeners, NamedSockets, Ports};
 use super::stage::SharedStage;
@@ -160,14 +159,11 @@ impl StartedParts {
     ) -> Result<Self, AppError> {
         let Prepared { node, addresses, ebpf, programs, shares, resources } = prepared;
         let objects = ObjectTasks::new(&node, &addresses);
-        let reservation = config.cpu_request_file.clone().map(CpuReservation::start).transpose();
-        let reservation = reservation.map_err(AppError::start("the reservation thread"))?;
         let pipeline = Pipeline::start(config, node, programs, &shares)?;
         let clients = ClientServer::start(config, shares, resources, &pipeline, addresses).await?;
 
         // The view refers to the service and to the stage, so their references to it are weak.
-        let view =
-            Arc::new(StatusView::new(&pipeline, &clients, ebpf, reservation, log.clone(), stage.clone()));
+        let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone(), stage.clone()));
         clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
         stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));
 

@@ -25,7 +25,6 @@ use super::memory;
 use super::overdue;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
-use super::reservation::CpuReservation;
 use super::source_checks;
 use super::sources::SourceReports;
 use super::speed;
@@ -51,7 +50,6 @@ pub(super) struct StatusView {
     /// Weak, because the server stops when its last strong reference is dropped.
     kubernetes: Option<Weak<KubernetesEndpoint>>,
     pub(super) cpu_wait: CpuWait,
-    reservation: Option<Arc<CpuReservation>>,
     log: LogOutput,
     stage: Arc<SharedStage>,
     started: Instant,
@@ -62,7 +60,6 @@ impl StatusView {
         pipeline: &Pipeline,
         clients: &ClientServer,
         ebpf: EbpfState,
-        reservation: Option<Arc<CpuReservation>>,
         log: LogOutput,
         stage: Arc<SharedStage>,
     ) -> Self {
@@ -81,7 +78,6 @@ impl StatusView {
             cpu_wait: CpuWait::of_threads(
                 clients.serving_threads().into_iter().map(|thread| thread.name).collect(),
             ),
-            reservation,
             log,
             stage,
             started: Instant::now(),
@@ -139,7 +135,6 @@ impl StatusView {
 
         checks.extend(super::objects::check(self.service.hub.metadata()));
         checks.extend(self.memory_check());
-        checks.extend(self.reservation.as_deref().map(CpuReservation::check));
         checks.extend(super::own_delays::checks());
         if let Some(check) = super::clock::check() {
             checks.push(check);
@@ -242,9 +237,6 @@ impl StatusView {
         if let Some(wait) = self.cpu_wait.total() {
             metrics::cpu_wait(scrape, wait)?;
         }
-        if let Some(reservation) = &self.reservation {
-            metrics::cpu_request(scrape, reservation.used_up_for())?;
-        }
         metrics::memory_limit(scrape, self.memory.limit().map(|limit| limit.bytes))?;
         metrics::caches(scrape)?;
         metrics::log(scrape, self.log.dropped_lines())?;
@@ -313,7 +305,7 @@ impl ReportStatus for StatusView {
             self.server.counters(),
             requests,
             self.service.store.stats(),
-            self.cpu_wait.advice(self.reservation.is_some()),
+            self.cpu_wait.advice(),
         ));
         ServerStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),

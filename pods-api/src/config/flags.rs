@@ -207,10 +207,6 @@ pub(crate) struct ServeArgs {
     /// Threads for client connections [default: 2, or 1 on a single core]
     #[arg(long, env = "PODS_API_WORKERS", value_name = "N", help_heading = OPERATION)]
     pub(super) workers: Option<NonZeroUsize>,
-    /// File with the CPU request in millicores, as the downward API writes it. While the server uses less,
-    /// its calls and exits run before other pods. Needs CAP_SYS_NICE [default: none]
-    #[arg(long, env = "PODS_API_CPU_REQUEST_FILE", value_name = "FILE", help_heading = OPERATION)]
-    pub(super) cpu_request_file: Option<PathBuf>,
     /// Only check the flags, variables and entries, and exit
     #[arg(long, help_heading = OPERATION)]
     pub(crate) check: bool,

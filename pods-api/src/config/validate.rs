@@ -125,7 +125,6 @@ impl ServeArgs {
             },
             transport: self.transport,
             workers: self.workers.unwrap_or(cores.min(MAX_DEFAULT_WORKERS)),
-            cpu_request_file: self.cpu_request_file,
             log: self.log,
             log_json: self.log_json,
         })

@@ -264,7 +264,6 @@ fn metrics_page(old_page: &str) -> String {
         .argument(&format!("--kubeconfig={}", path("kubeconfig")))
         .argument(&format!("--kubelet-socket={}", path("kubelet.sock")))
         .argument(&format!("--cri-socket={}", path("cri.sock")))
-        .argument(&format!("--cpu-request-file={}", path("cpu-request")))
         .listen();
     let (_, scrape) = server.http("/metrics");
 

@@ -172,39 +172,6 @@ fn seccomp_overlay_is_the_chart_with_io_uring() {
 }
 
 #[test]
-fn reservation_gives_only_the_server_its_request_a_capability_and_timers() {
-    if !has_helm() {
-        return;
-    }
-    let without = render(VERSION, "{ioUring: {enabled: true}, agents: {enabled: true}}").unwrap();
-    for word in ["SYS_NICE", "CPU_REQUEST", "requests.cpu", "timer_create"] {
-        assert!(!json!(without).to_string().contains(word), "{word}");
-    }
-    let values = "{ioUring: {enabled: true}, agents: {enabled: true}, cpuReservation: {enabled: true}}";
-    let changed: Vec<_> =
-        render(VERSION, values).unwrap().into_iter().filter(|it| !without.contains(it)).collect();
-    let [server] = &changed[..] else { panic!("{changed:?}") };
-
-    let pod = &server["spec"]["template"]["spec"];
-    let container = &pod["containers"][0];
-    let item = &named(&pod["volumes"], "pods-api-resources")["downwardAPI"]["items"][0];
-    let request = json!({"containerName": "pods-api", "resource": "requests.cpu", "divisor": "1m"});
-    assert_eq!(item["resourceFieldRef"], request);
-    let directory = named(&container["volumeMounts"], "pods-api-resources")["mountPath"].as_str().unwrap();
-    let file = format!("{directory}/{}", item["path"].as_str().unwrap());
-    assert_eq!(named(&container["env"], "PODS_API_CPU_REQUEST_FILE")["value"], file);
-    assert!(
-        container["securityContext"]["capabilities"]["add"].as_array().unwrap().contains(&json!("SYS_NICE"))
-    );
-
-    let profile = named(&pod["initContainers"][0]["env"], "SECCOMP_PROFILE")["value"].as_str().unwrap();
-    let profile: Value = serde_json::from_str(profile).unwrap();
-    for call in ["timer_create", "timer_settime", "timer_delete", "tgkill", "sched_setattr"] {
-        assert!(profile["syscalls"][0]["names"].as_array().unwrap().contains(&json!(call)), "{call}");
-    }
-}
-
-#[test]
 fn values_reach_the_pod() {
     if !has_helm() {
         return;
@@ -455,6 +422,7 @@ fn wrong_values_are_refused_by_name() {
         // YAML and --set split a rule at its commas. The first part alone would admit the caller to
         // everything.
         ("access: {rules: [gid=990,profile=no-env]}", "access/rules/1"),
+        ("cpuReservation: {enabled: true}", "crashes the node's kernel"),
         ("runtime: {socket: 'unix:///run/crio/crio.sock'}", "runtime/socket"),
         ("kubelet: {rootDirectory: var/lib/kubelet}", "kubelet/rootDirectory"),
         ("seccomp: {localhostProfile: /var/lib/kubelet/seccomp/pods-api.json}", "seccomp/localhostProfile"),

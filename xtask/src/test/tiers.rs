@@ -80,7 +80,6 @@ impl Tier {
                 MachineTest::Programs(Kernel::V6_1),
                 MachineTest::Programs(Kernel::V6_12),
                 MachineTest::Programs(Kernel::Newest),
-                MachineTest::Reservation(Kernel::Newest),
                 MachineTest::Node,
                 MachineTest::CrunNode,
                 MachineTest::Package,

@@ -40,9 +40,6 @@ pub(crate) struct Arguments {
     /// Install the Debian package in a Debian system instead.
     #[arg(long, conflicts_with_all = ["kernels", "node"])]
     package: bool,
-    /// Check instead that the reservations of CPU time leave these kernels as they were.
-    #[arg(long, conflicts_with_all = ["node", "package", "supported_node", "arch"])]
-    reservation: bool,
     /// Run the server on the largest supported node instead. This needs 6 GB of memory.
     #[arg(long, conflicts_with_all = ["kernels", "node", "package", "arch"])]
     supported_node: bool,
@@ -74,8 +71,6 @@ pub(crate) enum MachineTest {
     SupportedNode(Kernel),
     /// Runs the unit tests of the transport with this kernel.
     Transport(Kernel),
-    /// Checks that many switches to `SCHED_DEADLINE` and a kill leave this kernel as it was.
-    Reservation(Kernel),
     /// Installs the Debian package in a Debian system.
     Package,
     /// Runs the program of the Debian package with this kernel.
@@ -89,10 +84,6 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let tests = match (arguments.node, arguments.package, &arguments.kernels[..]) {
         _ if arguments.supported_node => MachineTest::supported_nodes().to_vec(),
-        (_, _, kernels) if arguments.reservation => {
-            let kernels = if kernels.is_empty() { &Kernel::ALL } else { kernels };
-            kernels.iter().copied().map(MachineTest::Reservation).collect()
-        }
         (true, ..) => vec![MachineTest::Node, MachineTest::CrunNode, MachineTest::ChartNode],
         (_, true, _) => vec![MachineTest::Package],
         (_, _, kernels) if arguments.arch.is_some() => {
@@ -165,7 +156,6 @@ impl<'a> Machines<'a> {
                     MachineTest::Programs(_)
                         | MachineTest::ProgramsOnOldest
                         | MachineTest::Transport(_)
-                        | MachineTest::Reservation(_)
                         | MachineTest::SupportedNode(_)
                 )
             })
@@ -232,9 +222,6 @@ impl MachineTest {
             Self::Transport(kernel) => {
                 (boot(kernel, programs::transport_files(binaries)?)?, "run the transport")
             }
-            Self::Reservation(kernel) => {
-                (boot(kernel, programs::reservation_files(binaries)?)?, "take and release reservations")
-            }
             Self::Node => {
                 (boot(node::KERNEL, node::files(binaries)?)?, "serve a Kubernetes node with cgroup v2")
             }
@@ -276,7 +263,7 @@ pub(crate) struct Binaries {
     platform: Platform,
     /// The tests in `pods-api/tests/system`.
     tests: PathBuf,
-    /// The unit tests of `pods-api-base`, which has the transport and the reservation of CPU time.
+    /// The unit tests of `pods-api-base`, which has the transport.
     unit_tests: PathBuf,
     server: PathBuf,
     release: Option<ReleaseFiles>,

@@ -8,10 +8,10 @@ use super::{Binaries, machine};
 use crate::package::Platform;
 
 /// Tests whose result can depend on the kernel: events, exits, losses, callers, sends, iowait, capabilities,
-/// reservations, and the memory limit of old kernels.
+/// and the memory limit of old kernels.
 const TESTS: &str = "kernel::events:: kernel::storm:: kernel::users:: kernel::maps:: kernel::exits:: \
     kernel::shares::processes kernel::unavailable::small_memory kernel::callers:: kernel::lookups::process kernel::lookups::slot \
-    kernel::rules:: kernel::pages:: kernel::idle:: kernel::capabilities:: kernel::reservation::";
+    kernel::rules:: kernel::pages:: kernel::idle:: kernel::capabilities::";
 
 /// Returns the files of a machine that runs the tests.
 pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
@@ -35,13 +35,6 @@ pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
 pub(super) fn transport_files(binaries: &Binaries) -> Result<Vec<u8>> {
     let main = "ulimit -n 8192\nCI=1 exec /tests net::transport::tests:: --test-threads=1\n";
     let files = machine::files(&binaries.platform, main)?;
-    files.add_built_program(&binaries.platform, &binaries.unit_tests, "/tests")?;
-    files.archive()
-}
-
-/// Returns the files of a machine that checks the kernel after many switches to `SCHED_DEADLINE`.
-pub(super) fn reservation_files(binaries: &Binaries) -> Result<Vec<u8>> {
-    let files = machine::files(&binaries.platform, include_str!("reservation.sh"))?;
     files.add_built_program(&binaries.platform, &binaries.unit_tests, "/tests")?;
     files.archive()
 }

@@ -3,16 +3,10 @@
 {{- if and (.Values.ioUring).enabled (not .Values.seccomp.localhostProfile) }}true{{ end }}
 {{- end }}
 
-{{- /* The chart's profile. Only a server that reserves CPU time needs timers of it. */}}
-{{- define "pods-api.profile" -}}
-{{- $timers := empty (.Values.cpuReservation).enabled | ternary "" `"timer_create", "timer_delete", "timer_settime", ` }}
-{{- .Files.Get "seccomp.json" | replace `"timerfd_create"` (print $timers `"timerfd_create"`) }}
-{{- end }}
-
 {{- /* The name of the server's profile on the node, if it has one. The init container derives the same name. */}}
 {{- define "pods-api.profileName" -}}
 {{- if include "pods-api.installsProfile" . -}}
-pods-api-{{ include "pods-api.profile" . | sha256sum | trunc 16 }}.json
+pods-api-{{ .Files.Get "seccomp.json" | sha256sum | trunc 16 }}.json
 {{- else }}
 {{- .Values.seccomp.localhostProfile }}
 {{- end }}
@@ -32,7 +26,7 @@ env:
       fieldRef:
         fieldPath: metadata.uid
   - name: SECCOMP_PROFILE
-    value: {{ include "pods-api.profile" . | quote }}
+    value: {{ .Files.Get "seccomp.json" | quote }}
 terminationMessagePolicy: FallbackToLogsOnError
 {{- with .Values.resources }}
 resources:

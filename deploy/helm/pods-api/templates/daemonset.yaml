@@ -3,8 +3,10 @@
 {{- $installsProfile := include "pods-api.installsProfile" . }}
 {{- $pod := include "pods-api.podSettings" (list . "server") | fromYaml }}
 {{- $api := .Values.kubernetesApi }}
-{{- $reservesCpu := (.Values.cpuReservation).enabled }}
 {{- $listens := or $api.enabled (.Values.agents).enabled }}
+{{- if (.Values.cpuReservation).enabled }}
+{{- fail "cpuReservation.enabled has been removed, because its scheduling policy crashes the node's kernel when a CPU goes offline, as when SMT is turned off; set cpuReservation.enabled=false, and raise resources.requests.cpu if agents wait too long" }}
+{{- end }}
 {{- if and $api.caSecret (not $listens) }}
 {{- fail "kubernetesApi.caSecret has no effect without the listener; set kubernetesApi.enabled" }}
 {{- end -}}
@@ -64,10 +66,6 @@ spec:
             {{- if eq (toString (.Values.outageProbes).enabled) "false" }}
             - name: PODS_API_OUTAGE_PROBES
               value: "off"
-            {{- end }}
-            {{- if $reservesCpu }}
-            - name: PODS_API_CPU_REQUEST_FILE
-              value: /etc/pods-api/resources/cpu-request
             {{- end }}
             {{- $manifests := clean .Values.kubelet.manifestsDirectory }}
             {{- if ne $manifests "/etc/kubernetes/manifests" }}
@@ -134,7 +132,6 @@ spec:
             capabilities:
               drop: [ALL]
               {{- $capabilities := list "SYS_PTRACE" "BPF" "PERFMON" "CHOWN" "SETUID" }}
-              {{- if $reservesCpu }}{{ $capabilities = append $capabilities "SYS_NICE" }}{{ end }}
               add: {{ concat $capabilities (.Values.extraCapabilities | default list) | toJson }}
             seccompProfile:
               {{- with include "pods-api.profileName" . }}
@@ -162,11 +159,6 @@ spec:
             - name: pods-api-accounts
               mountPath: {{ include "pods-api.entriesDirectory" . }}
               readOnly: true
-            {{- if $reservesCpu }}
-            - name: pods-api-resources
-              mountPath: /etc/pods-api/resources
-              readOnly: true
-            {{- end }}
             {{- if $api.caSecret }}
             - name: ca
               mountPath: /etc/pods-api/ca
@@ -185,13 +177,6 @@ spec:
         - name: pods-api-accounts
           configMap:
             name: pods-api-accounts
-        {{- if $reservesCpu }}
-        - name: pods-api-resources
-          downwardAPI:
-            items:
-              - path: cpu-request
-                resourceFieldRef: {containerName: pods-api, resource: requests.cpu, divisor: 1m}
-        {{- end }}
         {{- if $installsProfile }}
         {{- range list "seccomp" "pods" }}
         - name: kubelet-{{ . }}

@@ -50,10 +50,7 @@ impl AsyncThread {
         work: impl FnOnce() -> F + Send + 'static,
     ) -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel::<()>();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .on_thread_park(super::reservation::leave_if_used_up)
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let thread = spawn_thread(name, move || {
             runtime.block_on(async {

@@ -13,7 +13,6 @@ pub mod histogram;
 pub mod lifecycle;
 pub mod memory;
 pub mod probe;
-pub mod reservation;
 pub mod scheduling;
 pub mod small_file;
 pub mod supervisor;

@@ -1,14 +1,11 @@
-//! Changes when the kernel runs the calling thread.
+//! Changes when the kernel runs a thread. Nothing here changes how much CPU time the process gets.
 
 #![allow(unsafe_code, reason = "rustix lacks sched_setattr and sched_setscheduler")]
 
-use std::ffi::c_long;
 use std::io;
 use std::sync::Once;
-use std::time::Duration;
 
 use procfs::KernelVersion;
-use rustix::io::Errno;
 
 /// The shortest time slice that Linux grants.
 const SLICE_NANOS: u64 = 100_000;
@@ -27,58 +24,23 @@ pub fn ask_for_short_slice() {
     }
 }
 
-fn set_slice() -> Result<(), Errno> {
-    set_attributes(libc::sched_attr {
-        sched_flags: libc::SCHED_FLAG_KEEP_POLICY as u64,
-        ..normal_attributes()?
-    })
-}
-
-/// Gives the calling thread the normal policy with the short slice. A signal handler may call this.
-pub(super) fn set_normal_policy() -> Result<(), Errno> {
-    set_attributes(normal_attributes()?)
-}
-
-/// Lets the calling thread run before all normal ones, for `runtime` in each `period`. A signal handler may
-/// call this.
-pub(super) fn set_deadline_policy(runtime: Duration, period: Duration) -> Result<(), Errno> {
-    set_attributes(libc::sched_attr {
-        sched_policy: libc::SCHED_DEADLINE as u32,
-        // Otherwise, io_uring could not start its threads from this one.
-        sched_flags: libc::SCHED_FLAG_RESET_ON_FORK as u64,
-        sched_runtime: runtime.as_nanos() as u64,
-        sched_deadline: period.as_nanos() as u64,
-        sched_period: period.as_nanos() as u64,
-        ..normal_attributes()?
-    })
-}
-
-fn normal_attributes() -> Result<libc::sched_attr, Errno> {
-    Ok(libc::sched_attr {
+fn set_slice() -> io::Result<()> {
+    let attributes = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,
-        sched_policy: libc::SCHED_OTHER as u32,
-        sched_flags: 0,
-        // The call also sets the nice value, which an operator may have chosen. The kernel keeps that value
-        // while the thread has another policy.
+        sched_policy: 0,
+        sched_flags: libc::SCHED_FLAG_KEEP_POLICY as u64,
+        // The call also sets the nice value, which an operator may have chosen.
         sched_nice: rustix::process::getpriority_process(None)?,
         sched_priority: 0,
         sched_runtime: SLICE_NANOS,
         sched_deadline: 0,
         sched_period: 0,
-    })
-}
-
-fn set_attributes(mut attributes: libc::sched_attr) -> Result<(), Errno> {
+    };
     // SAFETY: the kernel reads `size` bytes of `attributes`, which outlives the call. It writes there only if
     // `size` is invalid.
-    check(unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw mut attributes, 0) })
-}
-
-/// Converts what `libc::syscall` has just returned for a call that has no result.
-pub(super) fn check(result: c_long) -> Result<(), Errno> {
-    match result {
+    match unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } {
         0 => Ok(()),
-        _ => Err(Errno::from_io_error(&io::Error::last_os_error()).unwrap_or(Errno::INVAL)),
+        _ => Err(io::Error::last_os_error()),
     }
 }
 

@@ -215,13 +215,10 @@ impl StoreThread {
 /// updates has no sender.
 fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: &Receiver<()>) {
     pods_api_base::util::scheduling::ask_for_short_slice();
-    pods_api_base::util::reservation::join();
     let updates = &queues.updates;
     let mut probe_runs = queues.probe_runs.clone();
     let mut node_readings = queues.node_readings.clone();
     loop {
-        pods_api_base::util::reservation::leave_if_used_up();
-
         // This channel fires when the writer's next timer is due.
         let due = writer.next_due().map_or_else(channel::never, channel::at);
         channel::select! {

@@ -56,12 +56,6 @@ pub(crate) fn cpu_wait(scrape: &mut Scrape<'_>, wait: Duration) -> fmt::Result {
     scrape.counter("pods_api_cpu_wait_seconds", help, wait.as_secs_f64())
 }
 
-/// For how long the CPU request was used up.
-pub(crate) fn cpu_request(scrape: &mut Scrape<'_>, used_up_for: Duration) -> fmt::Result {
-    let help = "Time in which the server has used up its CPU request; only with --cpu-request-file";
-    scrape.counter("pods_api_cpu_request_used_up_seconds", help, used_up_for.as_secs_f64())
-}
-
 /// The memory limit of the server's cgroup.
 pub(crate) fn memory_limit(scrape: &mut Scrape<'_>, bytes: Option<u64>) -> fmt::Result {
     let help = "The lowest memory limit or memory.high of the server's cgroup and its parents; absent without a limit";

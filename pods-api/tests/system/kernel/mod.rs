@@ -13,7 +13,6 @@ mod nested_node;
 pub(crate) mod pages;
 mod pins;
 mod pod;
-mod reservation;
 mod rules;
 mod shares;
 mod storm;

@@ -54,7 +54,6 @@ impl<A: Accept> WorkerThread<A> {
     /// Runs the worker until it ends. Creates it here, because its protocols belong to this thread.
     pub(super) fn run(mut self, WorkerResources { mut pages, ring }: WorkerResources) {
         crate::util::scheduling::ask_for_short_slice();
-        crate::util::reservation::join();
         let Some(ring) = ring else { return self.run_epoll(pages, None) };
 
         let WorkerState { notifier, counters, .. } = &self.state.workers[self.index];

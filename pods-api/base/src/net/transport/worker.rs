@@ -87,9 +87,6 @@ impl<A: Accept> Worker<A> {
     pub(super) fn run(&mut self, driver: &mut impl Driver) -> Result<(), Errno> {
         loop {
             let timeout = self.next_timeout();
-            if timeout != Some(Duration::ZERO) {
-                crate::util::reservation::leave_if_used_up();
-            }
             driver.wait(timeout)?;
             self.table.now = Instant::now();
             self.counters.rounds.add(1);

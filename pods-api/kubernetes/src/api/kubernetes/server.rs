@@ -74,10 +74,7 @@ impl KubernetesServer {
     ) -> io::Result<Self> {
         let (socket, sockets) = watch::channel(Listening::default());
         let (guard, accepting) = crossbeam::channel::bounded(0);
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .on_thread_park(pods_api_base::util::reservation::leave_if_used_up)
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
         let api = Arc::new(KubernetesApi::new(service, timeline));
         let requests = api.requests.clone();
@@ -86,7 +83,6 @@ impl KubernetesServer {
         let handle = runtime.handle().clone();
         let thread = spawn_thread("http", move || {
             pods_api_base::util::scheduling::ask_for_short_slice();
-            pods_api_base::util::reservation::join();
             runtime.block_on(run(&api, addresses, sockets, guard));
             // Outside a server, blocking calls run on threads of this runtime, and can hang.
             runtime.shutdown_background();

@@ -69,7 +69,6 @@ impl<S: FnMut(Update)> Reconciler<S> {
     /// Follows the runtime with the node's pods until the future is dropped.
     pub(super) async fn run(mut self) {
         ask_for_short_slice();
-        pods_api_base::util::reservation::join();
         let config = self.config.clone();
         let status = self.status.clone();
         loop {
