@@ -54,7 +54,9 @@ spec:
       containers:
         - name: pods-api
           image: localhost/pods-api:0.14.0
-          args: [serve, --accounts-dir=/etc/pods-api-accounts]
+          # The container names no seccomp profile, because the runtime's default refuses io_uring. With --seccomp, the
+          # server installs a filter of its own when it has created its rings.
+          args: [serve, --accounts-dir=/etc/pods-api-accounts, --seccomp]
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: PODS_API_NODE_NAME
@@ -116,10 +118,6 @@ spec:
               # --socket-group; without that flag, the server drops CHOWN when it starts. SETUID gets the pipes for
               # zero-copy lists after the container runtime has used up those of root, and is dropped, too.
               add: [SYS_PTRACE, BPF, PERFMON, CHOWN, SETUID]
-            # Recent container runtimes refuse io_uring in their default profile. Then the server uses epoll, which
-            # costs about the same. deploy/seccomp has a profile that allows io_uring.
-            seccompProfile:
-              type: RuntimeDefault
             # SELinux keeps other containers from the node's sockets and files. A node without SELinux ignores this.
             seLinuxOptions:
               type: spc_t

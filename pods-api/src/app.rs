@@ -34,6 +34,7 @@ mod privileges;
 mod reflection;
 mod rollout;
 mod saved_rules;
+mod seccomp;
 mod server;
 mod server_policy;
 mod socket_store;
@@ -189,8 +190,9 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     // This needs the capabilities, for example to read other users' files and to load the eBPF programs.
     let mut prepared = start::prepare(config, &mut sockets)?;
 
-    // Threads keep the capabilities with which they start, so no thread starts before this.
+    // Threads keep the capabilities and the filters with which they start, so no thread starts before this.
     drop_capabilities(config, prepared.programs.is_some())?;
+    let filters = seccomp::Filters::install(config.has_seccomp_filter)?;
     let stage = start::start_basic_threads(config, log)?;
 
     // This follows the drop of the capabilities, so that it fails if later reads of the entries would.
@@ -202,7 +204,7 @@ async fn run(config: &Config, log: &LogOutput) -> Result<(), AppError> {
     let manifests = prepared.node.manifests.path.clone();
 
     // These threads accept no connections yet, because another server may still have the sockets.
-    let mut parts = StartedParts::start(config, log, prepared, &sockets.ports, &stage).await?;
+    let mut parts = StartedParts::start(config, log, prepared, filters, &sockets.ports, &stage).await?;
 
     // This is the last thread that starts.
     let watchdog = start::start_watchdog(&parts.clients, &sockets)?;

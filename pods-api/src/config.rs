@@ -93,6 +93,8 @@ pub(crate) struct Config {
     pub ebpf: EbpfConfig,
     /// The driver for client connections.
     pub transport: TransportMode,
+    /// Whether the server installs its own seccomp filter.
+    pub has_seccomp_filter: bool,
     /// The number of threads for client connections.
     pub workers: NonZeroUsize,
     /// The filter for log messages, in the syntax of `tracing_subscriber`.

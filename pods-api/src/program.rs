@@ -45,9 +45,6 @@ enum Command {
     Serve(Box<ServeArgs>),
     /// Forward the requests of moved agents while the server is down. Give it the flags of the server
     Standby(Box<StandbyArgs>),
-    /// Write a seccomp profile to the node, for the init container of the DaemonSet
-    #[command(hide = true)]
-    InstallSeccompProfile(cli::InstallSeccompProfile),
     #[command(flatten)]
     Client(Box<cli::Command>),
 }
@@ -73,7 +70,6 @@ pub fn run(commit: &'static str) -> ExitCode {
             args.unknown = unknown_to_standby;
             app::standby(*args)
         }
-        Command::InstallSeccompProfile(command) => command.run(),
         Command::Client(command) => cli::run(*command, Program::command),
     }
 }

@@ -17,7 +17,6 @@ mod package;
 mod release;
 mod run;
 mod schema;
-mod seccomp;
 mod setup;
 mod shell;
 mod soak;
@@ -60,8 +59,6 @@ enum Command {
     Check(check::Arguments),
     /// Updates the schema of a pod from a version of k8s.io/api.
     Schema(schema::Arguments),
-    /// Generates the seccomp profile in deploy/seccomp from that of the chart.
-    Seccomp,
     /// Runs the tests of the eBPF programs on other kernels, in virtual machines.
     Vm(vm::Arguments),
     /// Runs the fuzz targets: parsers of untrusted bytes with random input.
@@ -90,7 +87,6 @@ fn main() -> ExitCode {
         Command::Soak(arguments) => soak::execute(&arguments),
         Command::Check(arguments) => check::execute(&arguments),
         Command::Schema(arguments) => schema::execute(&arguments).map(|()| ExitCode::SUCCESS),
-        Command::Seccomp => seccomp::generate().map(|()| ExitCode::SUCCESS),
         Command::Vm(arguments) => vm::execute(&arguments),
         Command::Fuzz(arguments) => fuzz::execute(&arguments),
         Command::Bench(arguments) => bench::execute(&arguments),

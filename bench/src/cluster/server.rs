@@ -22,7 +22,7 @@ pub(super) fn start(
     std::fs::create_dir_all(node.path(format!("/run/pods-api/{name}")))?;
     let mut command = node.command("env")?;
     command.args(if name == COPYING { &["setarch", "--uname-2.6"][..] } else { &[] }).arg(setup.pods_api()?);
-    command.args(["serve", "--admin=127.0.0.1:0", "--kubelet-socket", KUBELET_SOCKET]);
+    command.args(["serve", "--seccomp", "--admin=127.0.0.1:0", "--kubelet-socket", KUBELET_SOCKET]);
     command.args(["--socket", &socket(name), "--kubernetes-socket", &kubernetes_socket(name)]);
     command.args(["--state-dir", &state_directory(name)]).args(arguments);
     RunningServer::spawn(name, command, node.path(socket(name)), ServerCgroups::default())

@@ -1,8 +1,8 @@
 //! Measures calls as agents make them: with the defaults of grpc-go or client-go, one at a time, while pods
 //! change.
 //!
-//! Each round starts pods-api with epoll, which the DaemonSet gets under the default seccomp profile. Before
-//! each pair of calls some pods change, and before each call the servers are idle.
+//! Each round starts pods-api. Before each pair of calls some pods change, and before each call the servers
+//! are idle.
 
 use std::time::Duration;
 
@@ -137,7 +137,7 @@ impl<'a> SingleCalls<'a> {
 
     /// Starts pods-api, and waits until it has read its sources.
     fn start_server(&self, name: &'static str) -> anyhow::Result<RunningServer> {
-        let arguments = ["--transport=epoll", "--kubernetes-listen=127.0.0.1:10270"];
+        let arguments = ["--kubernetes-listen=127.0.0.1:10270"];
         let mut server = server::start(self.node, name, &arguments, self.setup)?;
         // A list of all pods would fill a cache.
         let probe = ["get", "pods", "--selector=no-such-label", "--socket", &server::socket(name)];

@@ -47,6 +47,8 @@ pub(crate) fn pods_api_command(
             .is_root()
             .then_some("--bounding-set=-all,+sys_ptrace,+bpf,+perfmon,+chown,+setuid"),
     );
+    // As a variable, because a release without the flag ignores that.
+    command.env("PODS_API_SECCOMP", "true");
     command.arg(program).arg("serve").arg("--socket").arg(socket).arg("--manifests").arg(manifests);
     command.args(["--node-name", NODE_NAME, "--admin", "127.0.0.1:0", "--max-connections", "4096"]);
     // Includes the cost of the rate limiter, but rejects no call.

@@ -224,7 +224,14 @@ impl ServerProcess {
         // The load balancer has a host name, to which a proxy of this machine would apply.
         command.env("NO_PROXY", "*");
         // With the small buffer, a burst of changes is too much for slow clients.
-        command.args(["pods-api", role, "--watch-buffer=32", "--kubernetes-listen", TLS_ADDRESS]);
+        command.args([
+            "pods-api",
+            role,
+            "--seccomp",
+            "--watch-buffer=32",
+            "--kubernetes-listen",
+            TLS_ADDRESS,
+        ]);
         command.args(["--kubeconfig", KUBECONFIG, "--cgroup-root"]).arg(node.cgroup_root());
         let mut file = File::create(&log).with_context(|| format!("creating {}", log.display()))?;
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;

@@ -127,14 +127,18 @@ seLinux:
   # container runtime chooses the type.
   type: spc_t
 
-# Recent container runtimes block io_uring in their default seccomp profile, and pods-api then uses epoll. With this
-# value, an init container installs a profile that allows io_uring below kubelet.rootDirectory, which must be correct.
+# The default seccomp profile of container runtimes refuses io_uring. So with true, the server's container names no profile,
+# and only the server's own filter confines it (docs/concepts/security.md). With false, the container has the profile
+# RuntimeDefault, too, and the server uses epoll.
 ioUring:
-  enabled: false
+  enabled: true
 
 seccomp:
-  # A profile of your own for the server, in the directory `seccomp` below kubelet.rootDirectory. It replaces that of
-  # ioUring.enabled. On a node without the file, the container does not start.
+  # Gives the server's container the profile Unconfined, whatever ioUring.enabled says. Set it for io_uring where the kubelet
+  # gives each pod the runtime's profile, as on Talos. The server keeps its own filter.
+  unconfined: false
+  # A profile of your own for the server, in the directory `seccomp` below kubelet.rootDirectory. It wins over the two values
+  # above. On a node without the file, the container does not start.
   localhostProfile: ""
 
 # The admin listener, in the host network. It serves metrics and probes without authentication, and can name pods.

@@ -11,6 +11,7 @@ use pods_api_core::pod::NodeName;
 use pods_api_kubernetes::api::kubernetes::CertificateError;
 use pods_api_sources::source::kernel::EbpfUnavailable;
 
+use super::seccomp::SeccompError;
 use crate::app::privileges::PrivilegesError;
 use crate::config::ConfigError;
 
@@ -79,6 +80,11 @@ pub(super) enum AppError {
     /// The process cannot drop its capabilities.
     #[error("cannot drop capabilities")]
     Privileges(#[from] PrivilegesError),
+    /// The server would run without any seccomp filter.
+    #[error(
+        "--seccomp: cannot install the filter; use a kernel with CONFIG_SECCOMP_FILTER, or remove the flag"
+    )]
+    Seccomp(#[from] SeccompError),
     /// A thread, a runtime or a signal handler cannot be started.
     #[error("cannot start {what}")]
     Start { what: &'static str, source: io::Error },

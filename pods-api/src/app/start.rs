@@ -22,6 +22,7 @@ use super::kubernetes::{self, TcpAddresses};
 use super::node::LocalNode;
 use super::objects::ObjectTasks;
 use super::pipeline::Pipeline;
+use super::seccomp::Filters;
 use super::socket_store::SocketStore;
 use super::sockets::{Listeners, NamedSockets, Ports};
 use super::stage::SharedStage;
@@ -154,6 +155,7 @@ impl StartedParts {
         config: &Config,
         log: &LogOutput,
         prepared: Prepared,
+        filters: Filters,
         ports: &Ports,
         stage: &Arc<SharedStage>,
     ) -> Result<Self, AppError> {
@@ -163,7 +165,7 @@ impl StartedParts {
         let clients = ClientServer::start(config, shares, resources, &pipeline, addresses).await?;
 
         // The view refers to the service and to the stage, so their references to it are weak.
-        let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, log.clone(), stage.clone()));
+        let view = Arc::new(StatusView::new(&pipeline, &clients, ebpf, filters, log.clone(), stage.clone()));
         clients.service.reporter.get_or_init(|| Arc::<StatusView>::downgrade(&view));
         stage.status.get_or_init(|| Arc::<StatusView>::downgrade(&view));
 

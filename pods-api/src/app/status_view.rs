@@ -25,6 +25,7 @@ use super::memory;
 use super::overdue;
 use super::own_socket::OwnSocket;
 use super::pipeline::Pipeline;
+use super::seccomp::Filters;
 use super::source_checks;
 use super::sources::SourceReports;
 use super::speed;
@@ -44,6 +45,7 @@ pub(super) struct StatusView {
     memory: Arc<MemoryCgroup>,
     objects: Arc<ClusterObjects>,
     pub(super) ebpf: EbpfState,
+    filters: Filters,
     reactor: ReactorMonitor,
     main_socket: Arc<OwnSocket>,
     kubelet_socket: Arc<KubeletSocket>,
@@ -60,6 +62,7 @@ impl StatusView {
         pipeline: &Pipeline,
         clients: &ClientServer,
         ebpf: EbpfState,
+        filters: Filters,
         log: LogOutput,
         stage: Arc<SharedStage>,
     ) -> Self {
@@ -71,6 +74,7 @@ impl StatusView {
             memory: pipeline.memory.clone(),
             objects: pipeline.objects.clone(),
             ebpf,
+            filters,
             reactor: clients.reactor.monitor(),
             main_socket: clients.main_socket.clone(),
             kubelet_socket: clients.kubelet_socket.clone(),
@@ -126,6 +130,7 @@ impl StatusView {
         checks.push(self.listener_check(reactor.accepting));
         checks.push(access_check::access(&self.service, &self.kernel, Audience::Public, now));
         checks.push(transport_check(&reactor, self.reactor.copy_reason(), self.stage.get()));
+        checks.push(self.filters.check());
         if let Some(kubernetes) = self.kubernetes() {
             checks.push(kubernetes.status());
             if let Some(agents) = &kubernetes.agents {

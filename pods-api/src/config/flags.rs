@@ -204,6 +204,10 @@ pub(crate) struct ServeArgs {
     /// Driver for client connections: `io_uring`, `epoll`, or `auto` for io_uring if the kernel allows it
     #[arg(long, env = "PODS_API_TRANSPORT", default_value = "auto", value_name = "DRIVER", help_heading = OPERATION)]
     pub(super) transport: TransportMode,
+    /// After the start, refuse the system calls that the server does not need, such as ptrace and the creation
+    /// of io_uring rings. The kernel logs each refusal. The filter also applies to a credential plugin
+    #[arg(long, env = "PODS_API_SECCOMP", help_heading = OPERATION)]
+    pub(super) seccomp: bool,
     /// Threads for client connections [default: 2, or 1 on a single core]
     #[arg(long, env = "PODS_API_WORKERS", value_name = "N", help_heading = OPERATION)]
     pub(super) workers: Option<NonZeroUsize>,

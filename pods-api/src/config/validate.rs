@@ -124,6 +124,7 @@ impl ServeArgs {
                 cgroup_root: self.cgroup_root,
             },
             transport: self.transport,
+            has_seccomp_filter: self.seccomp,
             workers: self.workers.unwrap_or(cores.min(MAX_DEFAULT_WORKERS)),
             log: self.log,
             log_json: self.log_json,

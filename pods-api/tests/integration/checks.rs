@@ -60,6 +60,7 @@ const CHECKS: &[(&str, Effect, Cause)] = &[
     ("access", Harm("an agent is denied"), Test("invalid_entry_denies_only_its_account")),
     ("access", Harm("no entry admits its agent"), Test("entries_that_can_apply_to_no_new_caller")),
     ("transport", Fallback("epoll serves the same answers"), Flags("--transport=epoll", "epoll")),
+    ("seccomp", Fallback("a filter changes no answer"), Flags("--seccomp", "own filter")),
     ("speed", Fallback("it only reports durations"), Test("metrics_and_doctor_show_the_durations")),
     ("log", Fallback("no answer waits for the log"), Test("lines_are_dropped_and_counted")),
     ("kubernetes", Harm("tokens are refused"), Test("missing_right_to_review_tokens")),

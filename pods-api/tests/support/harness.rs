@@ -120,6 +120,8 @@ impl Setup {
             .args(["serve", "--node-name", "node-1", "--admin", "127.0.0.1:0"])
             .env("PODS_API_SOURCES", if names_runtime { "manifest,cri" } else { "manifest" })
             .env("PODS_API_EBPF", "off")
+            // As in the chart. So each test shows that the filter allows what the server needs.
+            .env("PODS_API_SECCOMP", "true")
             // This server is in the machine's network, and a fake runtime makes up its pod IPs.
             .env("PODS_API_OUTAGE_PROBES", "off")
             .arg("--socket")

@@ -143,31 +143,33 @@ fn manifests_are_the_defaults_of_the_chart() {
 }
 
 #[test]
-fn seccomp_overlay_is_the_chart_with_io_uring() {
+fn server_has_its_own_filter_and_the_profile_that_the_values_choose() {
     if !has_helm() {
         return;
     }
-    let Some(overlay) = overlay("seccomp") else { return };
-    let find =
-        |objects: Vec<Value>, kind: &str| objects.into_iter().find(|object| object["kind"] == kind).unwrap();
-    let map = overlay.iter().find(|object| object["data"]["pods-api.json"].is_string()).unwrap().clone();
-    let mut overlay = find(overlay, "DaemonSet");
-    // The chart has the profile in the variable itself.
-    overlay["spec"]["template"]["spec"]["initContainers"][0]["env"][1] =
-        json!({"name": "SECCOMP_PROFILE", "value": map["data"]["pods-api.json"]});
-    let mut chart = find(render(OLDEST_VERSION, "ioUring: {enabled: true}").unwrap(), "DaemonSet");
-    remove_chart_variable(&mut chart);
-    for daemonset in [&mut overlay, &mut chart] {
-        let volumes = daemonset["spec"]["template"]["spec"]["volumes"].as_array_mut().unwrap();
-        volumes.sort_by_key(|volume| volume["name"].to_string());
+    let runtime_default = json!({"type": "RuntimeDefault"});
+    for (values, profile) in [
+        ("{}", Value::Null),
+        ("{ioUring: {enabled: false}}", runtime_default.clone()),
+        ("{seccomp: {unconfined: true}}", json!({"type": "Unconfined"})),
+        ("{seccomp: {unconfined: true}, ioUring: {enabled: false}}", json!({"type": "Unconfined"})),
+        (
+            "{seccomp: {unconfined: true, localhostProfile: own.json}}",
+            json!({"type": "Localhost", "localhostProfile": "own.json"}),
+        ),
+    ] {
+        let daemonset = object("DaemonSet", values);
+        let container = daemonset.pointer(CONTAINER).unwrap();
+        assert_eq!(container["securityContext"]["seccompProfile"], profile, "{values}");
+        assert!(container["args"].as_array().unwrap().contains(&json!("--seccomp")), "{values}");
     }
-    assert_eq!(overlay["spec"], chart["spec"], "after a change of the profile, run `cargo xtask seccomp`");
 
-    let own = object("DaemonSet", "{ioUring: {enabled: true}, seccomp: {localhostProfile: own.json}}");
-    assert_eq!(own["spec"]["template"]["spec"]["initContainers"], Value::Null);
+    let objects = render(VERSION, "{agents: {enabled: true}, seccomp: {unconfined: true}}").unwrap();
+    let standby =
+        objects.iter().find(|it| it["kind"] == "DaemonSet" && it["metadata"]["name"] == "pods-api-standby");
     assert_eq!(
-        own.pointer(CONTAINER).unwrap()["securityContext"]["seccompProfile"]["localhostProfile"],
-        "own.json"
+        standby.unwrap().pointer(CONTAINER).unwrap()["securityContext"]["seccompProfile"],
+        runtime_default
     );
 }
 
@@ -205,7 +207,10 @@ fn values_reach_the_pod() {
     assert_eq!(container["image"], format!("registry.example/pods-api:7@{digest}"));
     assert_eq!(container["imagePullPolicy"], "Never");
     assert_eq!(container["resources"], json!({"limits": {"memory": "1Gi"}}));
-    assert_eq!(container["args"], json!(["serve", ACCOUNTS_FLAG, "--impersonate-node", "--log-format=json"]));
+    assert_eq!(
+        container["args"],
+        json!(["serve", ACCOUNTS_FLAG, "--seccomp", "--impersonate-node", "--log-format=json"])
+    );
     assert_eq!(container["ports"][0]["containerPort"], 9000);
     assert_eq!(container["securityContext"]["seLinuxOptions"], Value::Null);
     assert_eq!(container["securityContext"]["capabilities"]["add"][5], "SYS_RESOURCE");
@@ -500,8 +505,8 @@ fn pod_monitors_keep_one_container_with_the_values_of_the_manual() {
         return;
     }
     let values = code_blocks("docs/guides/monitor.md", "## Scrape the metrics", "yaml").remove(0);
-    // These values add an init container and the standby.
-    let objects = render(VERSION, &(values + "ioUring: {enabled: true}\nagents: {enabled: true}\n")).unwrap();
+    // This value adds the standby.
+    let objects = render(VERSION, &(values + "agents: {enabled: true}\n")).unwrap();
     for name in ["pods-api", "pods-api-standby"] {
         let find = |kind: &str| {
             objects.iter().find(|it| it["kind"] == kind && it["metadata"]["name"] == name).unwrap()

@@ -99,7 +99,7 @@ impl Component {
             Self::Kubelet => {
                 &["--kubeconfig=/etc/kubernetes/kubelet.conf", "--config=/var/lib/kubelet/config.yaml"]
             }
-            Self::PodsApi => &["serve"],
+            Self::PodsApi => &["serve", "--seccomp"],
         };
         let mut arguments: Vec<_> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         match self {

@@ -34,6 +34,7 @@ fails to start, which stops the rollout.
 {{- define "pods-api.args" -}}
 {{- $context := first . }}
 {{- $args := list (last .) (print "--accounts-dir=" (include "pods-api.entriesDirectory" $context)) }}
+{{- if eq (last .) "serve" }}{{ $args = append $args "--seccomp" }}{{ end }}
 {{- if include "pods-api.isNarrow" $context }}{{ $args = append $args "--impersonate-node" }}{{ end }}
 {{- range $context.Values.extraArgs }}
 {{- $args = append $args (include "pods-api.withNarrowRules" (list $context .)) }}

@@ -93,8 +93,6 @@ satisfy the quotas of the namespace.
 {{- $annotations = merge dict ($own.podAnnotations | default dict) ($values.podAnnotations | default dict) $annotations (dict $appArmor "unconfined") }}
 {{- if ne $name "server" }}
 {{- $_ := unset $annotations $appArmor }}
-{{- else if include "pods-api.installsProfile" $context }}
-{{- $_ := set $annotations "kubectl.kubernetes.io/default-container" "pods-api" }}
 {{- end }}
 {{- $labels = merge $labels ($own.podLabels | default dict) ($values.podLabels | default dict) }}
 {{- /* With --reuse-values, the defaults of values.yaml can be missing. */}}
@@ -232,7 +230,7 @@ directories:
 {{- /* The endpoint of a PodMonitor. Takes a list: whether the pod has a surge, and so declares no port; its container; its port. */}}
 {{- define "pods-api.scrapeTarget" -}}
 relabelings:
-  {{- /* Prometheus has a target for each container, also for init containers and injected sidecars. */}}
+  {{- /* Prometheus has a target for each container, also for injected sidecars. */}}
   - {action: keep, sourceLabels: [__meta_kubernetes_pod_container_name], regex: {{ index . 1 }}}
   - {action: replace, sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: instance}
 {{- if first . }}

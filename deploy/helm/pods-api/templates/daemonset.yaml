@@ -1,6 +1,5 @@
 {{- /* deploy/kubernetes/daemonset.yaml has the reasons for the settings that no value changes. */ -}}
 {{- $directories := (include "pods-api.directories" . | fromYaml).directories }}
-{{- $installsProfile := include "pods-api.installsProfile" . }}
 {{- $pod := include "pods-api.podSettings" (list . "server") | fromYaml }}
 {{- $api := .Values.kubernetesApi }}
 {{- $listens := or $api.enabled (.Values.agents).enabled }}
@@ -35,10 +34,6 @@ spec:
       serviceAccountName: {{ include "pods-api.accountName" (list . "pods-api") }}
       hostPID: true
       hostNetwork: true
-      {{- if $installsProfile }}
-      initContainers:
-        - {{ include "pods-api.profileInstaller" . | nindent 10 | trim }}
-      {{- end }}
       containers:
         - name: pods-api
           image: {{ include "pods-api.image" . | quote }}
@@ -133,13 +128,13 @@ spec:
               drop: [ALL]
               {{- $capabilities := list "SYS_PTRACE" "BPF" "PERFMON" "CHOWN" "SETUID" }}
               add: {{ concat $capabilities (.Values.extraCapabilities | default list) | toJson }}
-            seccompProfile:
-              {{- with include "pods-api.profileName" . }}
-              type: Localhost
-              localhostProfile: {{ quote . }}
-              {{- else }}
-              type: RuntimeDefault
-              {{- end }}
+            {{- if .Values.seccomp.localhostProfile }}
+            seccompProfile: {type: Localhost, localhostProfile: {{ quote .Values.seccomp.localhostProfile }}}
+            {{- else if .Values.seccomp.unconfined }}
+            seccompProfile: {type: Unconfined}
+            {{- else if not (.Values.ioUring).enabled }}
+            seccompProfile: {type: RuntimeDefault}
+            {{- end }}
             {{- with .Values.seLinux.type }}
             seLinuxOptions:
               type: {{ quote . }}
@@ -177,14 +172,6 @@ spec:
         - name: pods-api-accounts
           configMap:
             name: pods-api-accounts
-        {{- if $installsProfile }}
-        {{- range list "seccomp" "pods" }}
-        - name: kubelet-{{ . }}
-          hostPath:
-            path: {{ print (clean $.Values.kubelet.rootDirectory) "/" . | quote }}
-            type: DirectoryOrCreate
-        {{- end }}
-        {{- end }}
         {{- with $api.caSecret }}
         - name: ca
           secret:

@@ -28,7 +28,6 @@ mod output;
 mod pods;
 mod probe;
 mod processes;
-mod seccomp;
 mod selection;
 mod sort;
 mod status;
@@ -48,7 +47,6 @@ use clap::{Args, Subcommand};
 pub use completion::complete;
 use error::ClientError;
 use pods_api_base::util::causes::with_causes;
-pub use seccomp::InstallSeccompProfile;
 
 /// The exit code of the program for an invalid command line or configuration.
 pub const EXIT_USAGE: u8 = 64;

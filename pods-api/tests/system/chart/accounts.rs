@@ -113,12 +113,12 @@ fn rule_for_the_own_account_is_repeated_for_the_narrow_one() {
         let as_variable = container(json!({"extraEnv": [{"name": "PODS_API_ALLOW", "value": rules}]}));
         assert_eq!(named(&as_variable["env"], "PODS_API_ALLOW")["value"], expected);
         let as_flag = container(json!({"extraArgs": [format!("--allow={rules}")]}));
-        assert_eq!(as_flag["args"][3], format!("--allow={expected}"));
+        assert_eq!(as_flag["args"][4], format!("--allow={expected}"));
     }
 }
 
 #[test]
-fn narrow_overlays_are_the_chart_on_a_current_cluster() {
+fn narrow_overlay_is_the_chart_on_a_current_cluster() {
     if !has_helm() {
         return;
     }
@@ -131,12 +131,4 @@ fn narrow_overlays_are_the_chart_on_a_current_cluster() {
         .unwrap()
         .remove("appArmorProfile");
     assert_eq!(comparable(narrow), comparable(chart));
-
-    let mut expected = comparable(overlay("seccomp").unwrap());
-    let both = comparable(overlay("narrow-seccomp").unwrap());
-    assert_eq!(used_accounts(&both), NARROW[..1]);
-    let daemonset = expected.iter_mut().find(|object| object["kind"] == "DaemonSet").unwrap();
-    daemonset["spec"]["template"]["spec"]["serviceAccountName"] = NARROW[0].into();
-    daemonset.pointer_mut(CONTAINER).unwrap()["args"] = json!(["serve", ACCOUNTS_FLAG, "--impersonate-node"]);
-    assert!(expected.iter().all(|object| both.contains(object)));
 }

@@ -40,29 +40,15 @@ fn chart_is_installed_upgraded_and_uninstalled() {
     let policies = apply_policies(&node);
     helm_and_wait(&node, &["install", "pods-api", chart, WITHIN_POLICIES]);
     expect_checks(&node, &["source/apiserver ok: ", "source/manifest ok: ", "source/cri ok: ", "ebpf ok: "]);
+    expect_checks(&node, &["transport ok: io_uring;", "seccomp ok: the server's own filter\n"]);
     deployed::expect_token_reviews(&node);
-
-    helm(
-        &node,
-        &[
-            "upgrade",
-            "pods-api",
-            chart,
-            WITHIN_POLICIES,
-            "--set=ioUring.enabled=true,kubelet.rootDirectory=/var/lib/kubelet/other",
-        ],
-    );
-    eventually("the message about the kubelet's directory", TIMEOUT, || {
-        let pods = node.kubectl(&["describe", "pods", "--namespace=kube-system", deployed::SELECTOR]).ok()?;
-        pods.contains("set the chart's kubelet.rootDirectory").then_some(())
-    });
 
     fs::hard_link(node.path("/run/containerd/containerd.sock"), node.path(RUNTIME_SOCKET)).unwrap();
     let values = json!({
         "access": {"rules": ["serviceaccount=default/agent,namespaces=kube-system", "uid=0"], "socketMode": "0666"},
         "kubernetesApi": {"enabled": true},
         "runtime": {"socket": RUNTIME_SOCKET},
-        "ioUring": {"enabled": true},
+        "seccomp": {"unconfined": true},
         "terminationMessages": {"enabled": true},
         "apiServer": {"host": "192.0.2.1", "port": 443},
         "metrics": {"address": "0.0.0.0"},
@@ -153,7 +139,7 @@ fn expect_clean_removal_after_refusals(node: &TestNode) {
     shell("kubectl delete pod moved").unwrap();
     // The guard runs before the first and the third of these.
     for command in
-        [&["rollback", "pods-api", "1"][..], &["rollback", "pods-api", "3"], &["uninstall", "pods-api"]]
+        [&["rollback", "pods-api", "1"][..], &["rollback", "pods-api", "2"], &["uninstall", "pods-api"]]
     {
         helm(node, command);
     }

@@ -32,7 +32,7 @@ const GET_PODS: [&str; 4] = ["get", "pods", "--all-namespaces", "--output=name"]
 #[test]
 fn chart_serves_the_node_and_a_moved_agent() {
     let Some(mut cluster) = Cluster::start(Version::Newest) else { return };
-    helm(&cluster, "install", &["--set", "agents.enabled=true,ioUring.enabled=true"]);
+    helm(&cluster, "install", &["--set", "agents.enabled=true"]);
     let sources =
         ["source/apiserver ok: ", "source/upstream ok: ", "source/manifest ok: ", "source/cri ok: "];
     for check in sources.into_iter().chain(["ebpf ok: ", "transport ok: io_uring;"]) {

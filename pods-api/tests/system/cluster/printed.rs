@@ -248,8 +248,7 @@ fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
     // As if pasted: no command is repeated, and none waits for the reader.
     let script = |block: String| {
         let commands = block.replace("\\\n", "").replace("\n$ ", " && ").replace("$ ", "");
-        // Other tests install the chart without io_uring.
-        format!("helm() {{ command helm \"$@\" --set ioUring.enabled=true {helm_flags}; }}; {commands}")
+        format!("helm() {{ command helm \"$@\" {helm_flags}; }}; {commands}")
     };
     succeed(&mut terminal.shell(&script(block("README.md", "## Install"))));
     expect_checks(
@@ -276,7 +275,6 @@ fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
     }
 
     expect_load_tests(&terminal);
-    super::seccomp::expect_no_more_than_the_default(&terminal.node);
     super::neighbours::expect_separate_kernel_events(&terminal.node, &neighbour);
 
     succeed(&mut terminal.shell(&script(block("docs/proxy/overview.md", "## Turn it on"))));

@@ -54,7 +54,7 @@ fn published_chart_installs_the_published_image() {
     assert_eq!(manifests(&node), published);
 
     let printed = String::from_utf8(again.stdout).unwrap();
-    let install = format!("cd /; {} --set ioUring.enabled=true", printed.lines().last().unwrap());
+    let install = format!("cd /; {}", printed.lines().last().unwrap());
     succeed(node.command("sh").unwrap().args(["-ec", &install]));
     deployed::wait_until_ready(&node);
     expect_checks(&node, &["ebpf ok: attached", "transport ok: io_uring"]);

@@ -1,4 +1,4 @@
-//! Compares the chart's seccomp profile with the default of containerd, as the runtime has applied both.
+//! Compares the server's seccomp filter with the default profile of containerd, as the runtime has applied it.
 
 use std::collections::BTreeSet;
 
@@ -6,38 +6,29 @@ use pods_api_testnode::TestNode;
 use serde_json::Value;
 
 use crate::harness::succeed;
+use crate::support::documents::read;
 
-/// The node must run the server with `ioUring.enabled`. Its init container has the default profile.
+/// The node must run the server with the profile `RuntimeDefault`.
 pub(super) fn expect_no_more_than_the_default(node: &TestNode) {
-    let [ours, default] = ["pods-api", "seccomp"].map(|container| allowed_calls(node, container));
-    let is_default = |(name, arguments): &&(String, Value)| {
-        default.iter().any(|(other, limits)| other == name && includes(limits, arguments))
-    };
-    let more: BTreeSet<_> = ours.iter().filter(|call| !is_default(call)).map(|(name, _)| &**name).collect();
-    assert_eq!(more, ["bpf", "io_uring_enter", "io_uring_register", "io_uring_setup"].into());
+    let source = read("pods-api/src/app/seccomp/calls.rs");
+    let ours: BTreeSet<_> =
+        source.split([' ', ',', '\n']).filter_map(|word| word.strip_prefix("SYS_")).collect();
+    assert!(ours.contains("read"), "{ours:?}");
+
+    let default = allowed_calls(node);
+    let is_intended = |name: &str| ["io_uring_enter", "vmsplice"].contains(&name);
+    let more: Vec<_> =
+        ours.into_iter().filter(|name| !default.contains(*name) && !is_intended(name)).collect();
+    assert_eq!(more, [""; 0]);
 }
 
-/// Returns each allowed system call with the conditions for its arguments.
-fn allowed_calls(node: &TestNode, container: &str) -> Vec<(String, Value)> {
-    let inspect = format!("crictl inspect $(crictl ps --all --quiet --latest --name '^{container}$')");
+/// Returns the system calls that the profile of the server's container allows with any arguments.
+fn allowed_calls(node: &TestNode) -> BTreeSet<String> {
+    let inspect = "crictl inspect $(crictl ps --quiet --latest --name '^pods-api$')";
     let status: Value =
-        serde_json::from_str(&succeed(node.command("sh").unwrap().args(["-c", &inspect]))).unwrap();
-    let mut calls = Vec::new();
-    for rule in status["info"]["runtimeSpec"]["linux"]["seccomp"]["syscalls"].as_array().unwrap() {
-        let names = rule["names"].as_array().unwrap().iter().filter(|_| rule["action"] == "SCMP_ACT_ALLOW");
-        calls.extend(names.map(|name| (name.as_str().unwrap().to_owned(), rule["args"].clone())));
-    }
-    calls
-}
-
-/// Whether all arguments that meet the conditions `narrow` also meet `wide`.
-fn includes(wide: &Value, narrow: &Value) -> bool {
-    let admits_value = |limit: &Value| {
-        let order = narrow[0]["value"].as_u64().cmp(&limit["value"].as_u64());
-        let is_one_value = narrow[0]["op"] == "SCMP_CMP_EQ" && narrow[0]["index"] == limit["index"];
-        is_one_value
-            && ((limit["op"] == "SCMP_CMP_NE" && order.is_ne())
-                || (limit["op"] == "SCMP_CMP_LT" && order.is_lt()))
-    };
-    wide == narrow || wide.as_array().is_none_or(|limits| limits.iter().all(admits_value))
+        serde_json::from_str(&succeed(node.command("sh").unwrap().args(["-c", inspect]))).unwrap();
+    let rules = status["info"]["runtimeSpec"]["linux"]["seccomp"]["syscalls"].as_array().unwrap();
+    let allowing = rules.iter().filter(|rule| rule["action"] == "SCMP_ACT_ALLOW" && rule["args"].is_null());
+    let names = allowing.flat_map(|rule| rule["names"].as_array().unwrap());
+    names.map(|name| name.as_str().unwrap().to_owned()).collect()
 }

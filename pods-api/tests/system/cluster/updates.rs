@@ -1,10 +1,10 @@
-//! Updates of the DaemonSet while clients watch, and the seccomp profile in `deploy/seccomp`.
+//! Updates of the DaemonSet while clients watch, each to another seccomp profile.
 
 use std::collections::BTreeSet;
 use std::fs;
 
 use pods_api_testnode::{Options, TEST_IMAGE, TestNode};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::deployed::{self, apply, expect_checks, wait_until_ready};
 use super::events::list_pods;
@@ -20,24 +20,23 @@ fn clients_have_the_right_pods_after_updates_and_with_any_seccomp_profile() {
     apply(&node, "--filename", "kubernetes");
     let clients: Vec<_> = (0..4).map(|_| Follower::start(&node.path(SOCKET))).collect();
     expect_same_pods("before the update", &node, &clients, 1);
+    expect_checks(
+        &node,
+        &["ebpf ok: attached", "transport ok: io_uring;", "seccomp ok: the server's own filter\n"],
+    );
 
     node.kubectl(&["scale", "deployment/web", "--replicas=3"]).unwrap();
-    apply(&node, "--kustomize", "seccomp");
+    set_profile(&node, &json!({"type": "RuntimeDefault"}));
     expect_same_pods("after the update", &node, &clients, 2);
-    expect_checks(&node, &["ebpf ok: attached", "transport ok: io_uring;"]);
+    expect_checks(&node, &["ebpf ok: attached", "seccomp ok: the server's own filter, and "]);
+    super::seccomp::expect_no_more_than_the_default(&node);
 
     // Many container runtimes refuse io_uring, and some refuse bpf.
-    let mut refusing = fs::read_to_string(deployed::path("seccomp/pods-api.json")).unwrap();
-    for call in ["bpf", "io_uring_enter", "io_uring_register", "io_uring_setup"] {
-        let allowed = format!("\"{call}\",");
-        assert!(refusing.contains(&allowed), "the profile allows {call}");
-        refusing = refusing.replace(&allowed, "");
-    }
-    fs::write(node.path("/var/lib/kubelet/seccomp/refusing.json"), refusing).unwrap();
-    let path = "/spec/template/spec/containers/0/securityContext/seccompProfile/localhostProfile";
-    let patch = format!("--patch={}", json!([{"op": "replace", "path": path, "value": "refusing.json"}]));
-    node.kubectl(&["patch", "--namespace=kube-system", "daemonset/pods-api", "--type=json", &patch]).unwrap();
-    wait_until_ready(&node);
+    let refused = json!({"action": "SCMP_ACT_ERRNO", "names": ["bpf", "io_uring_setup"]});
+    let refusing = json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [refused]});
+    fs::create_dir_all(node.path("/var/lib/kubelet/seccomp")).unwrap();
+    fs::write(node.path("/var/lib/kubelet/seccomp/refusing.json"), refusing.to_string()).unwrap();
+    set_profile(&node, &json!({"type": "Localhost", "localhostProfile": "refusing.json"}));
     node.kubectl(&["scale", "deployment/web", "--replicas=1"]).unwrap();
     expect_same_pods("without io_uring and bpf", &node, &clients, 3);
     let log = deployed::log(&node);
@@ -48,6 +47,13 @@ fn clients_have_the_right_pods_after_updates_and_with_any_seccomp_profile() {
         assert_eq!(log.lines().filter(|line| line.contains(advice)).count(), 1, "{advice}:\n{log}");
     }
     assert!(!log.lines().any(|line| line.contains("WARN") && line.contains("io_uring")), "{log}");
+}
+
+fn set_profile(node: &TestNode, profile: &Value) {
+    let path = "/spec/template/spec/containers/0/securityContext/seccompProfile";
+    let patch = format!("--patch={}", json!([{"op": "add", "path": path, "value": profile}]));
+    node.kubectl(&["patch", "--namespace=kube-system", "daemonset/pods-api", "--type=json", &patch]).unwrap();
+    wait_until_ready(node);
 }
 
 /// Waits until all clients have the pods that the API server has, as the server lists them now. Each client

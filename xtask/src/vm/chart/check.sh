@@ -93,7 +93,7 @@ kubectl create clusterrolebinding fluentd --clusterrole fluentd --serviceaccount
 # The node has no kube-proxy, so a host alias would lead nowhere.
 sed 's/watcher/fluentd/; s/namespace: agents/namespace: default/; s/test:1/busybox:1/
     s|{labels:|{annotations: {pods-api/host-alias: "false"}, labels:|' watcher.yaml | kubectl create --filename -
-as_printed 'helm install' '--set ioUring.enabled=true'
+as_printed 'helm install'
 as_printed 'kubectl rollout'
 as_printed 'helm upgrade'
 as_printed 'kubectl rollout'

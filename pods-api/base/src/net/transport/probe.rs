@@ -1,8 +1,11 @@
 //! Creates a ring if the system allows it. Otherwise explains why not, and what to change.
+//!
+//! A seccomp filter does not see the operations of a ring, which could open files and sockets. So the kernel
+//! restricts each ring to the operations of the driver, before the ring is enabled. That cannot be undone.
 
 use std::{fs, io};
 
-use io_uring::register::Probe;
+use io_uring::register::{Probe, Restriction};
 use io_uring::{IoUring, opcode};
 use rustix::io::Errno;
 
@@ -23,6 +26,24 @@ const COMPLETIONS_PER_CONNECTION: usize = 4;
 /// The kernel's limit for the completion queue.
 const MAX_COMPLETIONS: usize = 1 << 16;
 
+/// The operations that the driver submits. It sets no flag on any of them.
+const OPERATIONS: [(u8, &str); 5] = [
+    (opcode::Recv::CODE, "IORING_OP_RECV"),
+    (opcode::Send::CODE, "IORING_OP_SEND"),
+    (opcode::SendMsg::CODE, "IORING_OP_SENDMSG"),
+    (opcode::PollAdd::CODE, "IORING_OP_POLL_ADD"),
+    (opcode::AsyncCancel::CODE, "IORING_OP_ASYNC_CANCEL"),
+];
+
+// From include/uapi/linux/io_uring.h. The crate io-uring does not export them.
+const IORING_REGISTER_PROBE: u8 = 8;
+const IORING_REGISTER_ENABLE_RINGS: u8 = 12;
+const IORING_REGISTER_SYNC_CANCEL: u8 = 24;
+
+/// The opcodes with which a worker calls `io_uring_register`.
+pub const REGISTER_OPCODES: [u8; 3] =
+    [IORING_REGISTER_ENABLE_RINGS, IORING_REGISTER_PROBE, IORING_REGISTER_SYNC_CANCEL];
+
 /// Why io_uring cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RingError {
@@ -38,7 +59,8 @@ pub enum RingError {
     /// A seccomp filter does not allow it.
     #[error(
         "a seccomp filter refuses {call}: allow io_uring_setup, io_uring_enter and io_uring_register in the \
-         container's seccomp profile, for example with the chart's ioUring.enabled"
+         container's seccomp profile; with the chart, set ioUring.enabled=true, or seccomp.unconfined=true if the \
+         kubelet gives each pod the runtime's profile"
     )]
     Seccomp {
         /// The rejected system call.
@@ -84,10 +106,10 @@ impl RingError {
         match cause {
             Errno::PERM | Errno::ACCESS => match sysctl() {
                 Some(level @ 1..) if call == "io_uring_setup" => Self::Sysctl { level },
-                _ if is_filtered() => Self::Seccomp { call },
+                _ if has_seccomp_filter() => Self::Seccomp { call },
                 _ => Self::Forbidden { call },
             },
-            Errno::NOSYS if is_filtered() => Self::Seccomp { call },
+            Errno::NOSYS if has_seccomp_filter() => Self::Seccomp { call },
             Errno::NOSYS => Self::Missing,
             Errno::INVAL if call == "io_uring_setup" => Self::TooOld { feature: "single-issuer rings" },
             Errno::NOMEM => Self::NoMemory { call },
@@ -96,7 +118,7 @@ impl RingError {
     }
 }
 
-/// A ring that belongs to no thread yet.
+/// A restricted ring that belongs to no thread yet.
 pub(super) struct DisabledRing {
     ring: IoUring,
     sleep: RingSleep,
@@ -106,6 +128,17 @@ impl DisabledRing {
     /// Creates a ring for so many connections. It sleeps with [`RingSleep::Enter`] if that is preferred and
     /// the kernel supports it, and otherwise with [`RingSleep::Poll`].
     pub(super) fn new(connections: usize, preferred: RingSleep) -> Result<Self, RingError> {
+        let disabled = Self::unrestricted(connections, preferred)?;
+
+        let operations = OPERATIONS.map(|(code, _)| Restriction::sqe_op(code));
+        let registrations = REGISTER_OPCODES.map(Restriction::register_op);
+        let mut allowed: Vec<_> = operations.into_iter().chain(registrations).collect();
+        let restricted = disabled.ring.submitter().register_restrictions(&mut allowed);
+        restricted.map_err(|error| RingError::explain("io_uring_register", errno(&error)))?;
+        Ok(disabled)
+    }
+
+    fn unrestricted(connections: usize, preferred: RingSleep) -> Result<Self, RingError> {
         let mut builder = IoUring::builder();
         builder.setup_r_disabled().setup_submit_all().setup_cqsize(completion_entries(connections));
         builder.setup_single_issuer().setup_taskrun_flag();
@@ -145,14 +178,7 @@ fn check_operations(ring: &IoUring) -> Result<(), RingError> {
     ring.submitter()
         .register_probe(&mut probe)
         .map_err(|error| RingError::explain("io_uring_register", errno(&error)))?;
-    let needed = [
-        (opcode::Recv::CODE, "IORING_OP_RECV"),
-        (opcode::Send::CODE, "IORING_OP_SEND"),
-        (opcode::SendMsg::CODE, "IORING_OP_SENDMSG"),
-        (opcode::PollAdd::CODE, "IORING_OP_POLL_ADD"),
-        (opcode::AsyncCancel::CODE, "IORING_OP_ASYNC_CANCEL"),
-    ];
-    match needed.into_iter().find(|(code, _)| !probe.is_supported(*code)) {
+    match OPERATIONS.into_iter().find(|(code, _)| !probe.is_supported(*code)) {
         Some((_, feature)) => Err(RingError::TooOld { feature }),
         None => Ok(()),
     }
@@ -168,7 +194,7 @@ fn sysctl() -> Option<u8> {
 }
 
 /// Whether a seccomp filter is active on this thread.
-fn is_filtered() -> bool {
+pub fn has_seccomp_filter() -> bool {
     fs::read_to_string("/proc/thread-self/status").is_ok_and(|status| {
         status.lines().any(|line| line.strip_prefix("Seccomp:").map(str::trim) == Some("2"))
     })
@@ -176,14 +202,51 @@ fn is_filtered() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use pods_api_testnode::{Need, can_run};
+
     use super::*;
+
+    /// Submits an operation that the driver does not use, and registers something that it does not register.
+    #[allow(unsafe_code, reason = "hands an operation to the kernel")]
+    fn try_other_work(ring: DisabledRing) -> (i32, Result<(), Errno>) {
+        let (mut ring, _) = ring.enable().unwrap();
+        // SAFETY: the operation refers to no memory.
+        unsafe { ring.submission().push(&opcode::Nop::new().build()) }.unwrap();
+        ring.submit_and_wait(1).unwrap();
+        let submitted = ring.completion().next().unwrap().result();
+        let registered = ring.submitter().register_personality();
+        (submitted, registered.map(drop).map_err(|error| errno(&error)))
+    }
+
+    #[test]
+    fn ring_refuses_what_the_driver_does_not_use() {
+        if !can_run(&[Need::IoUring]) {
+            return;
+        }
+        for sleep in [RingSleep::Enter, RingSleep::Poll] {
+            assert_eq!(try_other_work(DisabledRing::unrestricted(1, sleep).unwrap()), (0, Ok(())));
+            assert_eq!(
+                try_other_work(DisabledRing::new(1, sleep).unwrap()),
+                (-libc::EACCES, Err(Errno::ACCESS))
+            );
+        }
+    }
+
+    #[test]
+    fn restricted_ring_can_cancel_its_operations() {
+        if !can_run(&[Need::IoUring]) {
+            return;
+        }
+        let (ring, _) = DisabledRing::new(1, RingSleep::Poll).unwrap().enable().unwrap();
+        ring.submitter().register_sync_cancel(None, io_uring::types::CancelBuilder::any()).unwrap();
+    }
 
     #[test]
     fn messages_explain_what_to_change() {
         let cases = [
             (RingError::Sysctl { level: 2 }, "kernel.io_uring_disabled is 2: set it to 0"),
             (RingError::Sysctl { level: 1 }, "kernel.io_uring_group"),
-            (RingError::Seccomp { call: "io_uring_setup" }, "seccomp profile"),
+            (RingError::Seccomp { call: "io_uring_setup" }, "seccomp.unconfined"),
             (RingError::TooOld { feature: "x" }, "6.0"),
             (RingError::NoMemory { call: "io_uring_setup" }, "memory limit"),
         ];
