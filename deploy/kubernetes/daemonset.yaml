@@ -45,7 +45,7 @@ spec:
         - operator: Exists
       serviceAccountName: pods-api
       # The server finds the pod of a caller by the caller's process ID, so it must see all processes of the node.
-      # Without this, rules about pods (--allow) refuse every caller.
+      # Without this, it denies every caller outside its own pod.
       hostPID: true
       # The server must run before pods have a network, because CNI agents are among its clients. The admin listener is
       # on 127.0.0.1 of the node. If Prometheus runs elsewhere, set PODS_API_ADMIN to 0.0.0.0:9477; no page of it shows
@@ -68,6 +68,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
+            # Root in a pod with one of these service accounts counts as root of the node, as in a second server's pod.
+            - name: PODS_API_OWN_ACCOUNTS
+              value: kube-system/pods-api,kube-system/pods-api-narrow
           # For the probes. The image sets PODS_API_ADMIN to 127.0.0.1:9477.
           # If you change that port, change this one, too.
           ports:
@@ -203,7 +206,9 @@ spec:
           hostPath:
             path: /sys/fs/bpf
             type: Directory
-        # The kubelet would empty an optional volume if the ConfigMap is deleted, as in a rollback. This one keeps its files.
+        # A projected volume is a tmpfs. The kubelet removes a plain ConfigMap volume if it cannot update it on a full disk,
+        # and would empty an optional one if the ConfigMap is deleted, as in a rollback.
         - name: pods-api-accounts
-          configMap:
-            name: pods-api-accounts
+          projected:
+            sources:
+              - configMap: {name: pods-api-accounts}

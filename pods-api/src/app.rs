@@ -21,7 +21,6 @@ mod kubernetes;
 mod malloc;
 mod memory;
 mod metrics;
-mod missing_pods;
 mod node;
 mod node_name;
 mod objects;

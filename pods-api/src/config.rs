@@ -144,7 +144,9 @@ impl Config {
                 rule.grant.rule
             ));
         }
-        let is_about_server = |rule: &Rule| matches!(rule.subject, Subject::Uid(_)) && !admits_others(&rule);
+        let is_about_server = |rule: &Rule| {
+            rule.subject.is_root() || rule.subject == Subject::Uid(rustix::process::geteuid().as_raw())
+        };
         let admits_only_server =
             self.policy.entry_directory().is_none() && self.policy.rules().iter().all(is_about_server);
         if self.socket_group.is_some() && admits_only_server {

@@ -125,12 +125,13 @@ tests:
         exp_samples:
           - {labels: '{alertname="PodsApiNotReady"}', value: 1}
           - {labels: '{alertname="PodsApiClientRefused"}', value: 1}
-  - name: a load test, a port scan and a suspended watch
+  - name: a late entry, a load test, a port scan and a suspended watch
     interval: 1m
     input_series:
       - {series: 'up{job="pods-api", instance="a"}', values: '1+0x30'}
       - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="rate_limit"}', values: '0 0 5000 9000+0x27'}
       - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="certificate"}', values: '0 0 3+0x28'}
+      - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="policy"}', values: '0 0 2 6 8+0x26'}
       - {series: 'kubelet_pod_watch_events_dropped_total{job="pods-api"}', values: '0 0 1+0x28'}
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[30m])

@@ -83,7 +83,7 @@ impl EncodedCall {
     }
 
     pub(crate) fn lookup(key: Key) -> Self {
-        let request = LookupRequest { key: Some(key), wait: None };
+        let request = LookupRequest { key: Some(key), ..Default::default() };
         Self { method: PodsMethod::Lookup, request: request.encode_to_vec().into(), ..Self::list() }
     }
 

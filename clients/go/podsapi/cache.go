@@ -39,8 +39,16 @@ type health struct {
 	problem error
 	// Whether callers should not wait for the end of the problem.
 	lasts bool
+	// Whether the cache has ever been without a problem.
+	wasCurrent bool
 	// Closed when the cache has a newer value.
 	replaced chan struct{}
+}
+
+// endsHandlers reports whether handlers return the problem. One that has got objects waits through a refusal, because the
+// next handler would miss the deletions in between.
+func (h health) endsHandlers() bool {
+	return h.lasts && !(h.wasCurrent && IsRefusal(h.problem))
 }
 
 // StartCache starts a cache, which follows the server until ctx ends. It is empty at first: see [Cache.WaitForSync].
@@ -258,5 +266,5 @@ func (c *Cache) setHealth(problem error, lasts bool) {
 
 func (h *health) set(problem error, lasts bool) {
 	close(h.replaced)
-	*h = health{problem: problem, lasts: lasts, replaced: make(chan struct{})}
+	*h = health{problem: problem, lasts: lasts, wasCurrent: h.wasCurrent || problem == nil, replaced: make(chan struct{})}
 }

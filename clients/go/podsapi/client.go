@@ -72,9 +72,12 @@ func Name(namespace, name string) Key {
 // ContainerID is the key for the ID of a container or a sandbox, or for a unique prefix of it.
 func ContainerID(id string) Key { return Key{textField(3, id)} }
 
-// PID is the key for a process ID of the node. A pod sees these IDs only with hostPID. If the node is a container, eBPF
-// programs see other ones.
+// PID is the key for a process ID as the caller sees it. The lookup fails if the caller's pod has no hostPID.
 func PID(pid int32) Key { return Key{integerField(4, uint64(pid))} }
+
+// NodePID is the key for a process ID of the node, as from an eBPF program. The caller's pod needs no hostPID. If the node
+// is a container, eBPF programs see other IDs.
+func NodePID(pid int32) Key { return Key{PID(pid).field + integerField(10, 1)} }
 
 // CgroupPath is the key for a path below the cgroup mount, or for a line of /proc/PID/cgroup.
 func CgroupPath(path string) Key { return Key{textField(5, path)} }
@@ -82,8 +85,12 @@ func CgroupPath(path string) Key { return Key{textField(5, path)} }
 // CgroupID is the key for a result of bpf_get_current_cgroup_id.
 func CgroupID(id uint64) Key { return Key{integerField(6, id)} }
 
-// IP is the key for an address of a pod.
+// IP is the key for an address that a pod has now.
 func IP(ip netip.Addr) Key { return Key{textField(7, canonical(ip).String())} }
+
+// IPOrFormerOwner is like [IP], but if no pod has the address, it finds the one that has released it last, with
+// [Match.AddressReleased]. Use it for a late packet, and never to decide who a caller is.
+func IPOrFormerOwner(ip netip.Addr) Key { return Key{IP(ip).field + integerField(9, 1)} }
 
 // Lookup finds a pod, and waits up to wait for it to appear. The server waits for a minute at most. If there is no such
 // pod, the error wraps [ErrNotFound]. Within the same time, the lookup also waits for a server that is starting,

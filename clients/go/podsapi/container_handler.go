@@ -39,7 +39,7 @@ func (c *ContainerCache) Handle(ctx context.Context, handler ContainerHandler) e
 				handler.OnUpdate(container)
 			}
 		}
-		if health.lasts {
+		if health.endsHandlers() {
 			return health.problem
 		}
 		select {

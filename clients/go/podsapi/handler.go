@@ -25,7 +25,7 @@ type Handler struct {
 }
 
 // Handle calls OnAdd for each pod, and then the handler's function for each change, all in the calling goroutine. It
-// returns only with an error: when ctx or the cache has ended, or after a refusal. Several handlers can run at once.
+// returns only with an error: when ctx or the cache has ended, or after a refusal before the first sync. Several handlers can run at once.
 //
 // A slow handler delays nobody else, and holds at most one change for each pod. So it skips states that are over, and
 // pods that have come and gone in the meantime. [Watch] has every event.
@@ -37,8 +37,9 @@ type Handler struct {
 // the namespaces are stale. It delays no other pod. If it is deleted meanwhile, the handler gets both events. If its
 // namespace comes later, the handler gets an update in which only the resource version differs.
 //
-// After a refusal, the cache tries again within 30 seconds. To continue once the agent is admitted, call Handle again
-// after a pause.
+// After a refusal, the cache tries again within 30 seconds. To start once the agent is admitted, call Handle again after a
+// pause. Once the cache has had its pods, Handle waits through a refusal, so that the handler misses no deletion.
+// [Cache.Stale] has the reason meanwhile.
 func (c *Cache) Handle(ctx context.Context, handler Handler) error {
 	return c.HandleWithSync(ctx, handler, nil)
 }
@@ -73,7 +74,7 @@ func (c *Cache) HandleWithSync(ctx context.Context, handler Handler, onSync func
 			}
 		case ok:
 			handler.call(next)
-		case health.lasts:
+		case health.endsHandlers():
 			return health.problem
 		default:
 			select {

@@ -263,6 +263,28 @@ func TestDeniedAgentWorksOnceItIsAdmitted(t *testing.T) {
 	equal(t, <-added, "a")
 }
 
+func TestHandlerGetsTheDeletionsOfADenial(t *testing.T) {
+	s := serve(t)
+	c, w := newCache(Options{}), newWatch(Options{Socket: s.socket}, Selector{})
+	w.retries.afterRefusal = time.Millisecond
+	go c.follow(t.Context(), w)
+	changes := make(chan string, 4)
+	go c.Handle(t.Context(), Handler{
+		OnAdd:    func(p *corev1.Pod) { changes <- "add " + string(p.UID) },
+		OnDelete: func(p *corev1.Pod) { changes <- "delete " + string(p.UID) },
+	})
+	first := s.accept(t, "0")
+	first.sync(1, pod("a"))
+	equal(t, <-changes, "add a")
+
+	first.end <- status.Error(codes.PermissionDenied, "the entry is turned off")
+	next := <-s.calls
+	equal(t, IsRefusal(c.Stale()), true)
+	next.end <- status.Error(codes.OutOfRange, "expired")
+	s.accept(t, "0").sync(2)
+	equal(t, <-changes, "delete a")
+}
+
 func TestErrorOfAClosedSocketShowsTheValueOfTheChart(t *testing.T) {
 	c, dialed := &connection{}, error(os.ErrPermission)
 	c.dialed.Store(&dialed)

@@ -36,15 +36,20 @@ pub enum Key<'a> {
     Name(&'a str, &'a str),
     /// The ID of a container or a sandbox, or a unique prefix of it.
     ContainerId(&'a str),
-    /// A process ID of the node. A pod sees these IDs only with `hostPID`. If the node is a container, eBPF
-    /// programs see other ones.
+    /// A process ID as the caller sees it. The lookup fails if the caller's pod has no `hostPID`.
     Pid(u32),
+    /// A process ID of the node, as from an eBPF program. The caller's pod needs no `hostPID`. If the node is a
+    /// container, eBPF programs see other IDs.
+    NodePid(u32),
     /// A path below the cgroup mount, or a line of `/proc/PID/cgroup`.
     CgroupPath(&'a str),
     /// A result of `bpf_get_current_cgroup_id`.
     CgroupId(u64),
-    /// An address of the pod.
+    /// An address that the pod has now.
     Ip(IpAddr),
+    /// Like [`Key::Ip`], but if no pod has the address, finds the one that has released it last, with
+    /// [`Match::address_released`]. Use it for a late packet, and never to decide who a caller is.
+    IpOrFormerOwner(IpAddr),
 }
 
 /// Calls pods-api. It connects when needed, and repeats only a lookup that has a wait, or that the rate
@@ -120,8 +125,12 @@ impl Client {
     }
 
     async fn lookup_once(&self, key: Key<'_>, wait: Duration) -> Result<Result<Match, Status>, Error> {
-        let request =
-            self.options.request(LookupRequest { key: Some(encode(key)), wait: wait.try_into().ok() })?;
+        let request = self.options.request(LookupRequest {
+            key: Some(encode(key)),
+            wait: wait.try_into().ok(),
+            former_owner: matches!(key, Key::IpOrFormerOwner(_)),
+            node_pid: matches!(key, Key::NodePid(_)),
+        })?;
         let found = match self.node().await?.lookup(request).await {
             Ok(found) => found.into_inner(),
             Err(status) if status.code() == Code::NotFound => return Ok(Err(status)),
@@ -197,9 +206,9 @@ fn encode(key: Key<'_>) -> lookup_request::Key {
             Field::Name(NamespacedName { namespace: namespace.into(), name: name.into() })
         }
         Key::ContainerId(id) => Field::ContainerId(id.into()),
-        Key::Pid(pid) => Field::Pid(pid.cast_signed()),
+        Key::Pid(pid) | Key::NodePid(pid) => Field::Pid(pid.cast_signed()),
         Key::CgroupPath(path) => Field::CgroupPath(path.into()),
         Key::CgroupId(id) => Field::CgroupId(id),
-        Key::Ip(ip) => Field::PodIp(ip.to_canonical().to_string()),
+        Key::Ip(ip) | Key::IpOrFormerOwner(ip) => Field::PodIp(ip.to_canonical().to_string()),
     }
 }

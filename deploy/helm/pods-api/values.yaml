@@ -34,15 +34,18 @@ access:
   #     fields: [metadata, status]
   #     resources: [namespaces, nodes]  # Also serves these at the Kubernetes API.
   #     profile: no-env  # Also shows commands and their arguments. "" shows the environment variables, too.
-  #     enabled: false  # Denies the agent. If you remove the entry instead, an agent that runs as root gets everything.
-  # An entry applies if no rule matches the agent, or if the first one that does is `uid=0` without an option.
+  #     enabled: false  # Denies the agent, also if you have the rule uid=0.
+  # An entry applies if no rule matches the agent, or if the first one that does is for `uid=0`. Helm removes an option
+  # without a value, so `namespaces:` alone means all namespaces.
   accounts: {}
-  # The rules of --allow, in order. Without rules, root may call. Your rules replace that default. For example:
+  # The rules of --allow, in order. The default is node-root: root on the host, in static pods and in the server's pods.
+  # Your rules replace that default. For example:
   #   - gid=990,profile=redacted
-  #   - uid=0
+  #   - node-root
   rules: []
   # Which users can connect to the sockets. Use quotes: "0666" lets every user connect, and the rules decide. That is the
-  # default if there are `accounts`, but no `rules` and no `socketGroup`. Otherwise, only root and that group can connect.
+  # default if there are `accounts`, no `socketGroup`, and no `rules` for others than root. Otherwise, only root and that
+  # group can connect.
   socketMode: ""
   # The ID of a group whose members can connect.
   socketGroup: null

@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use pods_api_base::util::durations::format_age;
-use pods_api_core::access::{Entry, EntryEffect, UsageSource, UsageTotals, lacks_peer_pidfd};
+use pods_api_core::access::{Entry, EntryEffect, Subject, UsageSource, UsageTotals, lacks_peer_pidfd};
 use pods_api_core::service::{CheckState, ReadinessCheck, Service};
 use pods_api_sources::source::kernel::KernelView;
 
@@ -32,10 +32,11 @@ pub(super) fn access(
     let mut lines = vec![match policy.entry_directory() {
         Some(directory) => {
             format!(
-                "rules: {}, entries: {}, in {}",
+                "rules: {}, entries: {}, in {}, digest {}",
                 policy.rules().len(),
                 entries.iter().count(),
-                directory.display()
+                directory.display(),
+                entries.digest
             )
         }
         None => format!("rules: {}", policy.rules().len()),
@@ -46,6 +47,9 @@ pub(super) fn access(
     for report in policy.usage() {
         let counts = describe(report.totals);
         lines.push(match &report.source {
+            UsageSource::Rule(rule) if rule.subject == Subject::RootAtKubeletPath => {
+                format!("the rule {} at the kubelet's socket path ({counts})", rule.subject)
+            }
             UsageSource::Rule(rule) if is_public => format!("the rule for {} ({counts})", rule.subject),
             UsageSource::Rule(rule) => format!("the rule {} ({counts})", rule.grant.rule),
             UsageSource::Entry(account, entry) => {
@@ -102,18 +106,16 @@ fn describe(UsageTotals { calls, sent_bytes, connections, denials }: UsageTotals
     )
 }
 
-/// Says why the server can identify no new caller on a UNIX socket. `None` if it can.
+/// Says why the server cannot identify new callers on a UNIX socket. `None` if it can.
 fn identification_problem(lacks_proof: bool, lacks_processes: bool) -> Option<String> {
-    let cause = if lacks_processes {
-        "the server does not see the processes of pods; see the check kernel"
+    let problem = if lacks_processes {
+        "the server does not see the processes of pods, so the entries admit nobody; see the check kernel"
     } else if lacks_proof {
-        "before Linux 6.5, that needs eBPF; see the check ebpf"
+        "the entries admit only agents that run as root: before Linux 6.5, others need eBPF; see the check ebpf"
     } else {
         return None;
     };
-    Some(format!(
-        "no new caller can be identified, so the entries admit nobody and do not restrict root: {cause}"
-    ))
+    Some(problem.to_owned())
 }
 
 #[cfg(test)]

@@ -20,15 +20,15 @@ pub(super) fn remarks(config: &Config) -> Vec<String> {
     if config.policy.is_about_pods() && is_without_ebpf && lacks_peer_pidfd() {
         remarks.push(
             "before Linux 6.5 and without eBPF, an --allow rule about pods refuses every caller on a UNIX socket that \
-             starts after the server; use eBPF, or put a rule like gid=NUMBER,profile=redacted before that rule"
+             starts after the server, except for root; use eBPF, or put a rule like gid=NUMBER,profile=redacted before that rule"
                 .to_owned(),
         );
     }
     remarks
 }
 
-/// Prints the entries, what in the configuration may be a mistake, and then that it is valid. Fails if the
-/// server could not give its socket to the configured group.
+/// Prints the entries, what in the configuration may be a mistake, and then that it is valid. Fails if an entry
+/// is invalid, or if the server could not give its socket to the configured group.
 pub(super) fn report(config: &Config) -> ExitCode {
     let mut warnings = remarks(config);
     for unknown in config::unknown_variables() {
@@ -39,10 +39,12 @@ pub(super) fn report(config: &Config) -> ExitCode {
         warnings.push(format!("{flag}: does not exist on this machine"));
     }
     let mut output = io::stdout().lock();
+    let mut invalid_entries = 0;
     match read_entries(config) {
         Ok(entries) => {
             for entry in entries.iter() {
                 if entry.is_invalid() {
+                    invalid_entries += 1;
                     warnings.push(entry.to_string());
                 } else {
                     let _ = writeln!(output, "{entry}");
@@ -55,6 +57,9 @@ pub(super) fn report(config: &Config) -> ExitCode {
         let _ = writeln!(output, "warning: {warning}");
     }
 
+    if invalid_entries > 0 {
+        return fail(&ConfigError::InvalidEntries(invalid_entries), EXIT_USAGE);
+    }
     if let Some(group) = &config.socket_group {
         let group_id = match group.resolve() {
             Ok(group_id) => group_id,

@@ -89,7 +89,7 @@ impl ClientServer {
         .map_err(AppError::start("the containers thread"))?;
 
         if let Some(pod) = own_pod(&*locator) {
-            config.policy.awaited_pods().set_own(pod);
+            config.policy.set_own_pod(pod);
         }
         let service = Arc::new(Service {
             store: pipeline.store.clone(),
@@ -113,9 +113,6 @@ impl ClientServer {
         let routes = with_reflection(Routes::new(health_service));
         let server = GrpcServer::new(service.clone(), routes, tokio::runtime::Handle::current());
         let reactor = Reactor::spawn_waiting(&server, resources)?;
-        if let Some(missing_pods) = &pipeline.missing_pods {
-            missing_pods.set_reactor(&reactor);
-        }
 
         let kubelet_socket = config.kubelet_socket.as_ref().map(|path| config.listener(path));
         Ok(Self {

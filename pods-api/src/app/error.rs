@@ -51,7 +51,7 @@ pub(super) enum AppError {
     /// The state directory has the secrets of another node, and they cannot be moved aside.
     #[error("{} has the CA key and the token of another node; delete `ca` and `token` there", .directory.display())]
     ForeignSecrets { directory: PathBuf, source: io::Error },
-    /// Without its entries, the server would not restrict the agents that run as root.
+    /// Without its entries, the server would deny the agents, or give them everything by the rule `uid=0`.
     #[error("--accounts-dir {}: cannot read the entries; give a directory, which can be empty", .directory.display())]
     Entries { directory: PathBuf, source: io::Error },
     /// The standby does not know where agents call.

@@ -148,7 +148,7 @@ impl LocalNode {
     }
 
     /// Whether a source can deliver the pods of a cluster, as things are at the start.
-    pub(super) fn has_source_of_cluster(&self) -> bool {
+    fn has_source_of_cluster(&self) -> bool {
         self.has_kubelet_socket || self.has_credentials()
     }
 

@@ -16,7 +16,6 @@ use pods_api_sources::source::kernel::{
 };
 
 use super::AppError;
-use super::missing_pods::MissingPods;
 use super::node::LocalNode;
 use super::sources::RunningSources;
 use crate::config::Config;
@@ -36,8 +35,6 @@ pub(super) struct Pipeline {
     pub(super) sources: RunningSources,
     pub(super) memory: Arc<MemoryCgroup>,
     pub(super) objects: Arc<ClusterObjects>,
-    /// `None` without `--accounts-dir`.
-    pub(super) missing_pods: Option<Arc<MissingPods>>,
     store_thread: StoreThread,
     /// Locked by the control thread during the start, and then by the thread `disk`.
     revisions: Arc<Mutex<RevisionMark>>,
@@ -63,14 +60,12 @@ impl Pipeline {
         let processes = programs.as_ref().map(|programs| programs.processes.clone());
         let view = KernelView::new(processes).map_err(AppError::start("the kernel thread"))?;
 
-        // The store notifies the access policy, the lists, the watches, the timeline of the Kubernetes API
-        // and the saver of each change, in this order.
-        let missing_pods = MissingPods::load(config, &node);
-        let policy = missing_pods.clone().map(|missing_pods| missing_pods.sink(view.clone()));
+        // The store notifies the lists, the watches, the timeline of the Kubernetes API and the saver of each
+        // change, in this order.
         let serves_kubernetes_api = config.kubernetes_socket.is_some();
         let (timeline, recorder) = serves_kubernetes_api.then(|| PodTimeline::new(revisions.first())).unzip();
         let (saver, unsaved) = SaverWaker::new();
-        let sinks = (policy, ((lists.clone(), publisher), (recorder, saver)));
+        let sinks = ((lists.clone(), publisher), (recorder, saver));
         let (store, store_thread) = PodStore::spawn(&store_config, snapshots, meter, sinks)
             .map_err(AppError::start("the store thread"))?;
 
@@ -90,7 +85,6 @@ impl Pipeline {
             sources,
             memory,
             objects,
-            missing_pods,
             store_thread,
             revisions: Arc::new(revisions.into()),
         })

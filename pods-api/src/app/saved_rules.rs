@@ -4,6 +4,9 @@
 //! standby refuses the requests that a rule decides, so it is safe with the rules of both. The file is a JSON
 //! list with the first part of each rule, such as `namespace=shop`. An entry counts as a rule for its service
 //! account.
+//!
+//! A standby of 0.13.0 serves nobody if the file has a subject that it does not know. So each subject for root
+//! is saved as `uid=0`. Among the callers of a standby, each matches only the root token.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pods_api_core::access::{AccountName, Entries, Policy, Rule};
+use pods_api_core::access::{Entries, Policy, Rule, Subject};
 use pods_api_core::state::BackgroundFile;
 use pods_api_kubernetes::api::kubernetes::network::update_file;
 
@@ -37,7 +40,8 @@ impl SavedRules {
     /// Returns a call that saves the rules of `policy` and the accounts of `entries`, and blocks meanwhile.
     pub(super) fn saver(&self, policy: &Policy, entries: &Entries) -> impl FnOnce() + Send + use<> {
         let mut subjects = subjects(policy);
-        subjects.extend(entries.accounts().map(AccountName::subject));
+        subjects
+            .extend(entries.accounts().map(|account| Subject::ServiceAccount(account.clone()).to_string()));
         let this = self.clone();
         move || this.write(&subjects)
     }
@@ -79,12 +83,15 @@ pub(super) fn load(directory: &Path, own: &Policy) -> Result<Policy, String> {
     Ok(own.after_rules(&saved))
 }
 
-/// Returns `None` unless the text is a list in which every entry is a valid rule.
+/// Returns `None` unless the text is a list in which every entry is a valid subject.
 fn parse(text: &[u8]) -> Option<Vec<Rule>> {
     let subjects: Vec<String> = serde_json::from_slice(text).ok()?;
-    subjects.iter().map(|subject| subject.parse().ok()).collect()
+    subjects.iter().map(|subject| subject.parse().ok().map(Rule::without_options)).collect()
 }
 
 pub(super) fn subjects(policy: &Policy) -> Vec<String> {
-    policy.rules().iter().map(|rule| rule.subject.to_string()).collect()
+    let saved = |rule: &Rule| if rule.subject.is_root() { Subject::Uid(0) } else { rule.subject.clone() };
+    let mut subjects: Vec<_> = policy.rules().iter().map(|rule| saved(rule).to_string()).collect();
+    subjects.dedup();
+    subjects
 }

@@ -76,11 +76,10 @@ impl Server<'_> {
         // The state directory belongs to this server from here on.
         if let Some(directory) = &self.config.state_directory {
             state::remove_unfinished_files(directory);
+            // 0.13.0 has saved the accounts of deleted pods there.
+            let _ = std::fs::remove_file(directory.join("deleted-pods"));
         }
         self.pipeline.sources.start_saving();
-        if let Some(missing_pods) = &self.pipeline.missing_pods {
-            missing_pods.start_saving();
-        }
         let handover = HandoverSocket::bind(self.config);
         self.policy.save();
 

@@ -35,8 +35,8 @@ pub(super) struct ServerPolicy<'a> {
 }
 
 impl<'a> ServerPolicy<'a> {
-    /// Reads the entries, and blocks meanwhile. Fails if their directory cannot be read, because agents that
-    /// run as root would be unrestricted. Writes nothing.
+    /// Reads the entries, and blocks meanwhile. Fails if their directory cannot be read, because the rule
+    /// `uid=0` would not yield to them. Writes nothing.
     pub(super) fn load(config: &'a Config) -> Result<Self, AppError> {
         let mut reader = EntryReader::new(&config.policy);
         let mut file_accounts = None;

@@ -9,6 +9,9 @@ use pods_api_base::util::defaults::{
 /// Why the configuration is invalid. Each message names the flag, the value and a valid example.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
+    /// `--check` has found this many invalid entries.
+    #[error("--accounts-dir: invalid entries: {0}; the server would start, but deny their agents")]
+    InvalidEntries(usize),
     #[error("--socket {0}: not the path of a file in a directory; give one like {DEFAULT_SOCKET}")]
     Socket(PathBuf),
     #[error("--kubelet-socket {0}: give auto, off, or an absolute path like {KUBELET_SOCKET}")]

@@ -9,7 +9,7 @@ use clap::{ArgAction, Args};
 use pods_api_base::net::transport::{SocketGroup, TransportMode};
 use pods_api_base::util::defaults::DEFAULT_SOCKET;
 use pods_api_cli::cli::socket_parser;
-use pods_api_core::access::{Rule, Scope};
+use pods_api_core::access::{AccountName, Rule, Scope};
 use pods_api_core::cgroup::path::CgroupRoot;
 use pods_api_sources::source::kernel::EbpfMode;
 
@@ -123,20 +123,25 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "PODS_API_SOCKET_GROUP", value_name = "GROUP", help_heading = ACCESS)]
     pub(super) socket_group: Option<SocketGroup>,
     /// Access rule. It begins with the callers: `uid=N`, `gid=N`, `namespace=NS`, `serviceaccount=NS/NAME`,
-    /// `pod-uid=UID` or `unknown`. Then it can limit them: `,methods=list+get+watch+lookup+metadata`,
-    /// `,fields=a.b+c.d`, `,namespaces=a+b`, `,profile=redacted` or `no-env`. With
-    /// `,resources=namespaces+nodes`, they also get these at the Kubernetes API. Repeat the flag for more
-    /// rules, or separate them by `;`. The first rule that matches a caller applies. With a rule, root needs
-    /// one, too: `uid=0` [default: `uid=0` and the server's own user]
+    /// `pod-uid=UID`, `unknown`, or `node-root` for root on the host, in a static pod or in a pod of the server.
+    /// Then it can limit them: `,methods=list+get+watch+lookup+metadata`, `,fields=a.b+c.d`, `,namespaces=a+b`,
+    /// `,profile=redacted` or `no-env`. With `,resources=namespaces+nodes`, they also get these at the
+    /// Kubernetes API. Repeat the flag for more rules, or separate them by `;`. The first rule that matches a
+    /// caller applies. With a rule, root needs one, too: `node-root` [default: `node-root` and the server's own
+    /// user, and at the kubelet's socket path `uid=0`]
     #[arg(long, env = "PODS_API_ALLOW", value_delimiter = ';', value_name = "RULE", help_heading = ACCESS,
           value_parser = parse_rule)]
     pub(super) allow: Vec<Rule>,
     /// Directory with a file for each service account whose pods may call, in YAML or JSON, such as
-    /// `serviceAccount: monitoring/agent`. Such an entry applies if no rule matches, and in place of the rule
-    /// `uid=0`. Changes of the files need no restart. Add --socket-mode 0666, so that every user can connect
+    /// `serviceAccount: monitoring/agent`. Such an entry applies if no rule matches, and in place of a rule
+    /// for `uid=0`. Changes of the files need no restart. Add --socket-mode 0666, so that every user can connect
     /// [default: none]
     #[arg(long, env = "PODS_API_ACCOUNTS_DIR", value_name = "DIR", help_heading = ACCESS)]
     pub(super) accounts_dir: Option<PathBuf>,
+    /// Service accounts of the server's pods, separated by commas. Root in a pod with one of them matches
+    /// `node-root`, as in the pod of a new server that waits for its turn [default: none]
+    #[arg(long, env = "PODS_API_OWN_ACCOUNTS", value_delimiter = ',', value_name = "NS/NAME", help_heading = ACCESS)]
+    pub(super) own_accounts: Vec<AccountName>,
     /// Name of the Helm chart's value that admits service accounts. The chart sets this, so that the error of
     /// a denied call can show the value
     #[arg(long, env = "PODS_API_CHART_ACCOUNTS", value_name = "VALUE", help_heading = ACCESS)]

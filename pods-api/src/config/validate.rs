@@ -8,7 +8,7 @@ use std::time::Duration;
 use pods_api_base::util::defaults::{
     DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
 };
-use pods_api_core::access::{Policy, RateConfig, ResourceLimits};
+use pods_api_core::access::{Policy, RateConfig, ResourceLimits, Subject};
 use pods_api_core::pod::SourceId;
 use pods_api_sources::source::cri::default_sockets;
 use pods_api_sources::source::kernel::EbpfConfig;
@@ -48,7 +48,9 @@ impl ServeArgs {
             .map(|address| address.parse().map_err(|_| ConfigError::Admin(address.to_owned())))
             .transpose()?
             .map(|address| with_family_of_node(address, &self.node_ips));
-        let kubelet_socket = kubelet_socket(self.kubelet_socket.as_deref(), &socket)?;
+        let kubelet_path = kubelet_path(self.kubelet_socket.as_deref(), &socket)?;
+        let kubelet_rule = kubelet_rule(kubelet_path.as_deref(), &socket);
+        let kubelet_socket = kubelet_path.filter(|path| *path != socket);
         let state_directory = optional(self.state_dir.as_deref(), DEFAULT_STATE_DIRECTORY, &socket)
             .map(|path| absolute(path.into()));
         let kubernetes_socket = kubernetes_socket(self.kubernetes_socket.as_deref(), &socket)?;
@@ -105,10 +107,13 @@ impl ServeArgs {
                 burst: self.rate_limit_burst,
             },
             policy: match self.allow {
-                rules if rules.is_empty() => Policy::for_root_and(rustix::process::geteuid().as_raw()),
+                rules if rules.is_empty() => {
+                    Policy::with_default_rules(kubelet_rule, rustix::process::geteuid().as_raw())
+                }
                 rules => Policy::new(rules),
             }
             .with_entry_directory(self.accounts_dir.map(absolute))
+            .with_own_accounts(self.own_accounts)
             .set_by_chart(self.chart_accounts),
             watch_buffer: self.watch_buffer as usize,
             limits: ResourceLimits {
@@ -164,15 +169,23 @@ fn optional<'a>(flag: Option<&'a str>, default: &'a str, socket: &Path) -> Optio
     }
 }
 
-/// Returns the path of the second socket. `None` if it is that of the server's own socket.
-fn kubelet_socket(flag: Option<&str>, socket: &Path) -> Result<Option<PathBuf>, ConfigError> {
+/// Returns the path at which the server stands in for the kubelet.
+fn kubelet_path(flag: Option<&str>, socket: &Path) -> Result<Option<PathBuf>, ConfigError> {
     let flag = flag.map(|path| if path == "auto" { KUBELET_SOCKET } else { path });
     match optional(flag, KUBELET_SOCKET, socket).map(PathBuf::from) {
         Some(path) if !path.is_absolute() || path.file_name().is_none() => {
             Err(ConfigError::KubeletSocket(path))
         }
-        path => Ok(path.filter(|path| path != socket)),
+        path => Ok(path),
     }
+}
+
+/// Returns the subject of the default rule that admits root at the kubelet's path, as the kubelet does.
+fn kubelet_rule(kubelet_path: Option<&Path>, socket: &Path) -> Option<Subject> {
+    if socket == Path::new(KUBELET_SOCKET) || kubelet_path == Some(socket) {
+        return Some(Subject::Uid(0));
+    }
+    kubelet_path.map(|_| Subject::RootAtKubeletPath)
 }
 
 fn kubernetes_socket(flag: Option<&str>, socket: &Path) -> Result<Option<PathBuf>, ConfigError> {

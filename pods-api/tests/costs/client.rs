@@ -9,7 +9,7 @@ use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
 use pods_api_base::net::http2::hpack::Encoder;
-use pods_api_base::net::transport::{Accept as _, Outgoing, Protocol as _, WorkBudget};
+use pods_api_base::net::transport::{Accept as _, Outgoing, Protocol as _, SocketRole, WorkBudget};
 use pods_api_core::access::{Identify, NoProcesses, Policy, RateConfig, ResourceLimits, Shares};
 use pods_api_core::api::grpc::{GrpcConnection, GrpcServer};
 use pods_api_core::pod::{ArcCell, ByteMeter, PodStore, SourceId, SourcePod, StoreConfig, Update};
@@ -103,7 +103,7 @@ impl Client {
             GrpcServer::new(Arc::new(service), tonic::service::Routes::default(), runtime.handle().clone());
         let (socket, _) = UnixStream::pair().unwrap();
         let (now, woken) = (Instant::now(), Arc::<Woken>::default());
-        let connection = server.accept(socket.as_fd(), &Waker::from(woken.clone()), now);
+        let connection = server.accept(socket.as_fd(), SocketRole::Main, &Waker::from(woken.clone()), now);
         let mut client = Self {
             server,
             connection,
@@ -136,7 +136,7 @@ impl Client {
 
     /// Opens and closes another connection of the same process.
     pub(crate) fn connect(&self) {
-        drop(self.server.accept(self.socket.as_fd(), Waker::noop(), self.now));
+        drop(self.server.accept(self.socket.as_fd(), SocketRole::Main, Waker::noop(), self.now));
     }
 
     /// Runs an operation. Returns the number of allocations of the worker.

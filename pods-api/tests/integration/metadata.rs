@@ -276,14 +276,14 @@ fn saved_objects_are_read_only_when_a_client_asks() {
 fn restricted_caller_needs_the_method_and_gets_only_its_namespaces() {
     let cluster = Cluster::new();
     for (options, advice) in [
-        (",namespaces=shop", ",namespaces=shop,methods=list+get+watch+lookup+metadata"),
-        (",profile=no-env", ",profile=no-env,methods=list+get+watch+lookup+metadata"),
-        (",methods=watch,fields=spec,status", ",fields=spec,status,methods=watch+metadata"),
+        (",namespaces=shop", "option methods=list+get+watch+lookup+metadata "),
+        (",profile=no-env", "option methods=list+get+watch+lookup+metadata "),
+        (",methods=watch,fields=spec,status", "option methods=watch+metadata "),
     ] {
         let server = cluster.start(&["--allow", &rule(options)]);
         let answer = RawClient::connect(&server.socket()).run(WATCH, &[], &[]);
         let (code, message) = answer.status();
-        assert!(code == Code::PermissionDenied && message.contains(&rule(advice)), "{message}");
+        assert!(code == Code::PermissionDenied && message.contains(advice), "{message}");
     }
     assert_eq!(cluster.requests(), [0, 0]);
 

@@ -86,7 +86,8 @@ fn caller_at_all_its_limits_does_not_affect_another() {
         });
         assert!(refusal.contains("share of 1024 watches"), "{refusal}");
         let wait = Some(prost_types::Duration { seconds: 60, nanos: 0 });
-        let lookup = LookupRequest { key: Some(Key::PodUid("missing".into())), wait }.encode_to_vec();
+        let lookup = LookupRequest { key: Some(Key::PodUid("missing".into())), wait, ..Default::default() }
+            .encode_to_vec();
         let refusal = greedy.exhaust(65, |connection, _| {
             connection.call(LOOKUP, &lookup, &[]);
         });

@@ -5,7 +5,7 @@ use rustix::thread::CapabilitySet;
 
 use crate::harness::Server;
 
-/// Checks that each thread has exactly these capabilities, and cannot get others.
+/// Checks that each thread has exactly these capabilities, cannot get others, and has a seccomp filter.
 #[track_caller]
 pub(crate) fn assert_keeps_only(server: &Server, kept: CapabilitySet) {
     let tasks = Process::new(server.pid().cast_signed()).unwrap().tasks().unwrap();
@@ -15,6 +15,7 @@ pub(crate) fn assert_keeps_only(server: &Server, kept: CapabilitySet) {
         let sets =
             [thread.capprm, thread.capeff, thread.capbnd.unwrap()].map(CapabilitySet::from_bits_retain);
         assert_eq!(sets, [kept; 3], "{}", thread.name);
+        assert_eq!(thread.seccomp, Some(libc::SECCOMP_MODE_FILTER), "{}", thread.name);
         assert_eq!(
             (thread.capinh, thread.capamb, thread.nonewprivs),
             (0, Some(0), Some(1)),

@@ -39,7 +39,7 @@ those are left out.
 /etc/pods-api-accounts
 {{- end }}
 
-{{- /* The rules, with `;` between them. Empty for the server's default, which admits root. */}}
+{{- /* The rules, with `;` between them. Empty for the server's default, which admits root of the node. */}}
 {{- define "pods-api.accessRules" -}}
 {{- include "pods-api.withNarrowRules" (list . (join ";" .Values.access.rules)) }}
 {{- end }}
@@ -49,9 +49,11 @@ those are left out.
 {{- $access := .Values.access }}
 {{- $hasMode := or $access.socketMode (include "pods-api.hasExtraSetting" (list . "socket-mode")) }}
 {{- $hasGroup := or (not (kindIs "invalid" $access.socketGroup)) (include "pods-api.hasExtraSetting" (list . "socket-group")) }}
+{{- $isForOthers := false }}
+{{- range $access.rules }}{{ if not (regexMatch "^(uid=0|node-root)(,|$)" .) }}{{ $isForOthers = true }}{{ end }}{{ end }}
 {{- if or $hasMode $hasGroup (not (include "pods-api.entries" . | fromJson)) }}
 {{- $access.socketMode | default "" }}
-{{- else if or $access.rules (include "pods-api.hasExtraSetting" (list . "allow")) }}
+{{- else if or $isForOthers (include "pods-api.hasExtraSetting" (list . "allow")) }}
 {{- fail "the agents in access.accounts need permission to connect, and then your access rules could admit others, too; use --set-string access.socketMode=0666 to let every user connect, or 0600 for root alone, or set access.socketGroup" }}
 {{- else -}}
 0666

@@ -44,6 +44,8 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
+            - name: PODS_API_OWN_ACCOUNTS
+              value: "{{ .Release.Namespace }}/pods-api,{{ .Release.Namespace }}/pods-api-narrow"
             - name: PODS_API_CHART_ACCOUNTS
               value: {{ include "pods-api.accountsValue" . | quote }}
             {{- with include "pods-api.socketMode" . }}
@@ -170,8 +172,9 @@ spec:
             type: {{ if .mustExist }}Directory{{ else }}DirectoryOrCreate{{ end }}
         {{- end }}
         - name: pods-api-accounts
-          configMap:
-            name: pods-api-accounts
+          projected:
+            sources:
+              - configMap: {name: pods-api-accounts}
         {{- with $api.caSecret }}
         - name: ca
           secret:

@@ -99,7 +99,7 @@ spec:
           hostPath:
             path: "/var/lib/pods-api"
             type: DirectoryOrCreate
-        - {name: pods-api-accounts, configMap: {name: pods-api-accounts}}
+        - {name: pods-api-accounts, projected: {sources: [{configMap: {name: pods-api-accounts}}]}}
         {{- with .Values.kubernetesApi.caSecret }}
         - {name: ca, secret: {secretName: {{ quote . }}}}
         {{- end }}

@@ -14,12 +14,14 @@ pub const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 pub(crate) const DELETED: &str = "pods-api/deleted";
 
 /// The annotations in which deployment tools keep a copy of the object that they have applied.
-pub const OBJECT_COPIES: [&str; 6] = [
+pub const OBJECT_COPIES: [&str; 7] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     "kapp.k14s.io/original",
     // kapp writes these two when it is asked to debug its copy.
     "kapp.k14s.io/original-diff",
     "kapp.k14s.io/original-diff-full",
+    // kopf keeps the spec that an operator has last handled.
+    "kopf.zalando.org/last-handled-configuration",
     "banzaicloud.com/last-applied",
     // Rancher's wrangler, which k3s and Fleet use, compresses its copy.
     "objectset.rio.cattle.io/applied",

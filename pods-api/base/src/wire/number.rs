@@ -21,6 +21,7 @@ pub const SPEC_TERMINATION_GRACE_PERIOD: u32 = 4;
 pub const SPEC_SERVICE_ACCOUNT: u32 = 8;
 pub const SPEC_NODE_NAME: u32 = 10;
 pub(crate) const SPEC_HOST_NETWORK: u32 = 11;
+pub const SPEC_HOST_PID: u32 = 12;
 pub const SPEC_SCHEDULER: u32 = 19;
 pub const STATUS_PHASE: u32 = 1;
 pub const STATUS_CONDITIONS: u32 = 2;

@@ -27,7 +27,7 @@ use super::container_stream::ContainerFeed;
 use super::containers::short_id;
 use super::error::ClientError;
 use super::linux_namespace::LinuxNamespace;
-use super::lookup_key::{KeyArguments, container_of_path, log_path, other_meaning};
+use super::lookup_key::{KeyArguments, KeyParameters, container_of_path, log_path, other_meaning};
 use super::output::{FORMATS, OutputFormat, Printable, Printer, TableOptions, print_note};
 use super::pods::{ShownPod, full_name, note_hidden_namespaces, own_grant, pods_named};
 use super::status::note_failing_sources;
@@ -73,6 +73,8 @@ pub struct Lookup {
     /// Wait up to this long for a pod that does not exist yet, e.g. 5s
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
+    #[command(flatten)]
+    parameters: KeyParameters,
     /// Print no header line
     #[arg(long)]
     no_headers: bool,
@@ -118,9 +120,9 @@ impl Lookup {
         };
         let max = if has_any_namespace(key.as_ref()) { NAMESPACE_WAIT } else { MAX_CALL_WAIT };
         let other_key = word.as_deref().and_then(other_meaning);
-        let call = async |wait| match look_up(&channel, key.clone(), wait).await {
+        let call = async |wait| match look_up(&channel, key.clone(), self.parameters, wait).await {
             Err(error @ ClientError::NoSuchName { .. }) if other_key.is_some() => {
-                look_up(&channel, other_key.clone(), Duration::ZERO).await.or(Err(error))
+                look_up(&channel, other_key.clone(), self.parameters, Duration::ZERO).await.or(Err(error))
             }
             answer => answer,
         };
@@ -157,10 +159,15 @@ fn has_any_namespace(key: Option<&Key>) -> bool {
 }
 
 /// Looks up a pod in one call, which waits for it. If the server finds none, searches the other namespaces.
-async fn look_up(channel: &Channel, key: Option<Key>, wait: Duration) -> Result<LookupResponse, ClientError> {
+async fn look_up(
+    channel: &Channel,
+    key: Option<Key>,
+    KeyParameters { former_owner, node_pid }: KeyParameters,
+    wait: Duration,
+) -> Result<LookupResponse, ClientError> {
     let call = |key, wait: Duration| {
         let mut client = NodeClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT);
-        let request = LookupRequest { key, wait: wait.try_into().ok() };
+        let request = LookupRequest { key, wait: wait.try_into().ok(), former_owner, node_pid };
         paced_call(async move || client.lookup(request.clone()).await)
     };
     let status = match call(key.clone(), wait).await {

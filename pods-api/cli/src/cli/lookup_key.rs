@@ -34,6 +34,17 @@ pub(super) const OOM_VICTIM: &str = "task_memcg=";
 /// What precedes the path of a cgroup in a message that the kernel writes before an OOM kill.
 const STATISTICS: &str = "Memory cgroup stats for ";
 
+/// The flags with which a lookup can name somebody else. `annotate` has them, too.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(super) struct KeyParameters {
+    /// If no pod has an IP, name the pod that has released it within the last minute
+    #[arg(long)]
+    pub(super) former_owner: bool,
+    /// Process IDs are those of the node, although this pod has no hostPID. That holds for IDs from eBPF
+    #[arg(long)]
+    pub(super) node_pid: bool,
+}
+
 /// The key of the lookup: exactly one of these.
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]

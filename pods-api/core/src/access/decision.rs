@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::entry::{AccountName, Entry};
+use super::account::AccountName;
+use super::entry::Entry;
 use super::grant::Grant;
 use super::usage::UsageMeter;
 
-/// The policy's decision about a caller. Only a change of the entries or of the awaited pods can outdate it.
+/// The policy's decision about a caller. Only a change of the entries can outdate it.
 #[derive(Debug, Clone)]
 pub struct Decision {
     /// What the caller may do. `None` if nothing admits it.
@@ -33,6 +34,9 @@ pub enum Undecided {
     Rule(Arc<Grant>),
     /// An entry may be about the caller.
     Entries,
+    /// Nothing admits this root of the node now, but a rule about its pod may. It is denied meanwhile, because it
+    /// never waits.
+    DeniedForNow,
 }
 
 impl Decision {

@@ -8,9 +8,11 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
 use pods_api_base::util::lock;
+use ring::digest::{Context, SHA256};
 use tokio::sync::watch;
 
-use super::entry::{AccountName, Entry, EntryEffect};
+use super::account::AccountName;
+use super::entry::{Entry, EntryEffect};
 use super::usage::Usage;
 use crate::pod::Revision;
 
@@ -27,6 +29,9 @@ pub struct Entries {
     /// The invalid entries whose files have never named an account.
     without_account: Vec<Entry>,
     pub file_accounts: FileAccounts,
+    /// The beginning of the SHA-256 digest of the name and the content of each file, in the order of the names.
+    /// An operator computes the same from the ConfigMap, to see whether a change has arrived.
+    pub digest: String,
 }
 
 /// The entry of an account.
@@ -59,14 +64,14 @@ impl Entries {
 
     /// Returns the set that follows this one when the directory has these files.
     pub fn next(&self, files: &EntryFiles) -> Self {
-        let mut next = Self::default();
+        let mut next = Self { digest: digest(files), ..Self::default() };
         let mut of_accounts = HashMap::<AccountName, Vec<(&str, Entry)>>::new();
         for (file, content) in files {
             let mut entry = match content {
                 Ok(content) => Entry::parse(file, content),
                 Err(reason) => Entry::unreadable(file, reason.clone()),
             };
-            // Without its entry, an agent that runs as root would get everything.
+            // Without its entry, the rule `uid=0` would give an agent that runs as root everything.
             entry.account = entry.account.or_else(|| self.file_accounts.get(file).cloned());
             match entry.account.clone() {
                 Some(account) => {
@@ -146,11 +151,6 @@ impl CurrentEntries {
 
     pub fn replace(&self, entries: Entries) {
         self.entries.store(Arc::new(entries));
-        self.notify_connections();
-    }
-
-    /// Makes the connections of the Kubernetes API check whether their decision is outdated.
-    pub fn notify_connections(&self) {
         self.changes.send_replace(());
     }
 
@@ -177,6 +177,15 @@ impl CurrentEntries {
     }
 }
 
+fn digest(files: &EntryFiles) -> String {
+    let mut context = Context::new(&SHA256);
+    for (name, content) in files {
+        context.update(name.as_bytes());
+        context.update(content.as_deref().unwrap_or_default());
+    }
+    context.finish().as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -200,10 +209,20 @@ mod tests {
     }
 
     #[test]
+    fn digest_is_that_of_the_names_and_the_contents() {
+        let entries = CurrentEntries::default();
+        // The digests of "" and of "abc", from FIPS 180.
+        entries.replace_by_texts(&[]);
+        assert_eq!(entries.load().digest, "e3b0c44298fc");
+        entries.replace_by_texts(&[("c", ""), ("a", "b")]);
+        assert_eq!(entries.load().digest, "ba7816bf8f01");
+    }
+
+    #[test]
     fn two_entries_for_one_account_deny_it() {
         let entries = CurrentEntries::default();
-        entries.replace_by_texts(&[("a", "serviceAccount: shop/a"), ("a~", "serviceAccount: shop/a")]);
+        entries.replace_by_texts(&[("a", "serviceAccount: shop/a"), ("b", "serviceAccount: shop/a")]);
         let [entry] = &described(&entries)[..] else { panic!() };
-        assert!(entry.contains(r#"denies shop/a: the files ["a", "a~"] name the same account"#), "{entry}");
+        assert!(entry.contains(r#"denies shop/a: the files ["a", "b"] name the same account"#), "{entry}");
     }
 }

@@ -6,22 +6,19 @@
 //! namespaces: [shop, web]
 //! ```
 //!
-//! An entry becomes the text of a rule, which `rule` parses. So both have the same options, and the libraries
-//! can read the text in the answer of `WhoAmI`. Parsing never fails: a file with a mistake is an entry that
-//! denies its account.
+//! An entry has the same options as a rule. Parsing never fails: a file with a mistake is an entry that denies
+//! its account.
 
 use std::fmt;
 use std::sync::Arc;
 
-use pods_api_base::wire::names::is_dns_subdomain;
-use pods_api_base::wire::varint::text_of;
-use pods_api_base::wire::{TreeNode, Value, YamlEvents, decode_yaml_text, number, parse_yaml};
-use serde::{Deserialize, Serialize};
+use pods_api_base::wire::{TreeNode, Value, YamlEvents, decode_yaml_text, parse_yaml};
 use serde_saphyr::granit_parser::Event;
 
+use super::account::AccountName;
 use super::grant::{Grant, Operation};
-use super::rule::Rule;
-use crate::pod::{Namespace, Record};
+use super::options::GrantOptions;
+use super::rule::Subject;
 
 /// The profile of an entry that names none, and of each rule that an error recommends.
 pub(crate) const DEFAULT_PROFILE: &str = "redacted";
@@ -33,10 +30,6 @@ const OTHER_KEYS: [&str; 4] = ["serviceAccount", "profile", "enabled", "name"];
 
 /// The endings of a file's name that are no part of the entry's name.
 const EXTENSIONS: [&str; 3] = [".yaml", ".yml", ".json"];
-
-/// A service account, as `NAMESPACE/NAME`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct AccountName(Box<str>);
 
 /// An entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,30 +48,6 @@ pub enum EntryEffect {
     Disabled,
     /// It has this fault, and denies them.
     Invalid(String),
-}
-
-impl AccountName {
-    /// Returns the account of a pod. For a pod without one, no entry can name the result.
-    pub(crate) fn of(pod: &Record) -> Self {
-        let name = text_of(pod.view().spec, number::SPEC_SERVICE_ACCOUNT);
-        Self([pod.namespace().as_str(), "/", name].concat().into())
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let (namespace, name) = text.split_once('/')?;
-        (Namespace::is_valid(namespace) && is_dns_subdomain(name)).then(|| Self(text.into()))
-    }
-
-    /// Returns the first part of a rule for this account.
-    pub fn subject(&self) -> String {
-        format!("serviceaccount={self}")
-    }
-}
-
-impl fmt::Display for AccountName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
 }
 
 impl Entry {
@@ -113,7 +82,7 @@ impl fmt::Display for Entry {
     /// Says what the entry does, for denials, the log and `doctor`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, account, effect } = self;
-        let denied = account.as_ref().map_or("nobody", |account| &account.0);
+        let denied = account.as_ref().map_or_else(|| "nobody".to_owned(), ToString::to_string);
         match effect {
             EntryEffect::Admits(grant) => write!(f, "the entry {name:?} admits {}", grant.rule),
             EntryEffect::Disabled => write!(f, "the entry {name:?} has enabled: false, and denies {denied}"),
@@ -134,7 +103,7 @@ fn fault_at(node: &TreeNode, reason: impl fmt::Display) -> String {
 
 fn account(tree: &TreeNode) -> Result<AccountName, String> {
     let node = tree.get("serviceAccount").ok_or("the key serviceAccount is missing")?;
-    let account = node.as_str().and_then(AccountName::parse);
+    let account = node.as_str().and_then(|text| text.parse().ok());
     account.ok_or_else(|| fault_at(node, format_args!("serviceAccount {node} is not NAMESPACE/NAME")))
 }
 
@@ -183,48 +152,51 @@ fn effect(tree: &TreeNode, account: &AccountName) -> Result<EntryEffect, String>
         Some(node) => return Err(fault_at(node, "enabled must be true or false, without quotes")),
     }
 
-    let subject = account.subject();
-    let mut parts = vec![subject.clone()];
-    // A rule with any option has the method `metadata` only if it names it.
+    let mut options = GrantOptions::default();
+    let mut description = Subject::ServiceAccount(account.clone()).to_string();
     if tree.get("methods").is_none() {
-        parts.push(format!("methods={}", Operation::ALL.map(Operation::as_str).join("+")));
+        options.methods = Some(Operation::ALL.into());
+        description += &format!(",methods={}", Operation::ALL.map(Operation::as_str).join("+"));
     }
     for key in LISTS {
-        let Some(node) = tree.get(key) else { continue };
-        if node.items().is_empty() {
-            return Err(fault_at(node, format_args!("{key} must be a list with values, as in [a, b]")));
+        if let Some(values) = list(tree, key)? {
+            description += &add_option(&mut options, key, values)?;
         }
-        parts.push(option(&subject, key, node.items())?);
     }
     match tree.get("profile") {
-        None => parts.push(format!("profile={DEFAULT_PROFILE}")),
+        None => description += &add_option(&mut options, "profile", &[TreeNode::string(DEFAULT_PROFILE)])?,
         Some(node) if node.as_str() == Some("") => {}
-        Some(node) => parts.push(option(&subject, "profile", std::slice::from_ref(node))?),
+        Some(node) => description += &add_option(&mut options, "profile", std::slice::from_ref(node))?,
     }
-
-    let rule = parts.join(",").parse::<Rule>().map_err(|error| error.reason)?;
-    Ok(EntryEffect::Admits(rule.grant))
+    Ok(EntryEffect::Admits(Arc::new(options.into_grant(&description)?)))
 }
 
-/// Returns the option `key` of a rule for `subject`. Each value is checked alone, so that the error has its
-/// line, and so that no value can add or hide another option.
-fn option(subject: &str, key: &str, values: &[TreeNode]) -> Result<String, String> {
+/// Returns the values of a list. `None` if the entry does not have it.
+fn list<'a>(tree: &'a TreeNode, key: &str) -> Result<Option<&'a [TreeNode]>, String> {
+    let members = tree.distinct_members();
+    let Some(node) = members.iter().find(|member| &*member.key == key).map(|member| &member.value) else {
+        return Ok(None);
+    };
+    match node.items() {
+        // Without `resources`, an entry grants less. Without any other list, it grants more, so such a key
+        // whose last value was commented out must not count as missing.
+        [] if key == "resources" && node.value == Value::Null => Ok(None),
+        [] => Err(fault_at(node, format_args!("{key} must be a list with values, as in [a, b]"))),
+        values => Ok(Some(values)),
+    }
+}
+
+/// Adds each value alone, so that an error has its line. Returns the option as a rule would have it.
+fn add_option(options: &mut GrantOptions, key: &str, values: &[TreeNode]) -> Result<String, String> {
     let mut texts = Vec::new();
     for node in values {
         let Some(text) = node.as_str() else {
             return Err(fault_at(node, format_args!("{key}: {node} is no string; put it in quotes")));
         };
-        // Users paste field masks, whose paths are joined by commas.
-        let has_several = text.contains('=') || (key != "fields" && text.contains(','));
-        if has_several {
-            return Err(fault_at(node, format_args!("{key}: {node} is not a single value")));
-        }
-        if let Err(error) = format!("{subject},{key}={text}").parse::<Rule>() {
-            return Err(fault_at(node, format_args!("{key}: {}", error.reason)));
-        }
+        options.add(key, text).map_err(|reason| fault_at(node, format_args!("{key}: {reason}")))?;
         texts.push(text);
     }
-    Ok(format!("{key}={}", texts.join("+")))
+    Ok(format!(",{key}={}", texts.join("+")))
 }
 
 #[cfg(test)]
@@ -242,7 +214,7 @@ mod tests {
         let all = "methods=list+get+watch+lookup+metadata";
         for (rest, options) in [
             ("", format!("{all},profile=redacted")),
-            ("profile:\nmethods: null\nenabled: true\n---\n", format!("{all},profile=redacted")),
+            ("profile:\nresources: null\nenabled: true\n---\n", format!("{all},profile=redacted")),
             ("profile: no-env", format!("{all},profile=no-env")),
             ("profile: ''", all.to_owned()),
             ("resources: [namespaces, nodes]", format!("{all},resources=namespaces+nodes,profile=redacted")),
@@ -254,6 +226,15 @@ mod tests {
             let expected = format!("the entry \"agent\" admits serviceaccount=shop/web,{options}");
             assert_eq!(described(&format!("{ACCOUNT}{rest}")), expected);
         }
+    }
+
+    #[test]
+    fn description_for_the_libraries_is_a_rule_with_the_same_grant() {
+        let text = format!(
+            "{ACCOUNT}fields: ['metadata, spec', status.phase]\nnamespaces: [a, b]\nresources: [nodes]"
+        );
+        let EntryEffect::Admits(grant) = Entry::parse("agent", text.as_bytes()).effect else { panic!() };
+        assert_eq!(grant.rule.parse::<crate::access::Rule>().unwrap().grant, grant);
     }
 
     #[test]
@@ -277,9 +258,12 @@ mod tests {
             ("namespaces: [a]\nnamespaces: [b]", "line 3: the key namespaces is given twice"),
             ("namespaces: shop", "line 2: namespaces must be a list"),
             ("namespaces: []", "line 2: namespaces must be a list"),
+            ("namespaces:\n#  - shop", "line 2: namespaces must be a list"),
+            ("fields: null", "line 2: fields must be a list"),
+            ("methods: ~", "line 2: methods must be a list"),
             ("namespaces: [010]", "line 2: namespaces: 8 is no string"),
-            ("namespaces: ['a,b']", "line 2: namespaces: \"a,b\" is not a single value"),
-            ("fields: ['spec,resources=nodes']", "line 2: fields: \"spec,resources=nodes\" is not a single"),
+            ("namespaces: ['a,b']", "line 2: namespaces: \"a,b\" is not the name of a namespace"),
+            ("fields: ['spec,resources=nodes']", "line 2: fields: "),
             ("fields: ['metadata.labels.`a']", "line 2: fields: "),
             ("methods: [put]", "line 2: methods: \"put\" is none of"),
             ("resources: [pods]", "line 2: resources: "),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pods_api_base::wire::{Mask, split_unquoted};
+use pods_api_base::wire::Mask;
 
 use crate::pod::{Namespace, Selector};
 
@@ -34,7 +34,7 @@ pub enum ClusterResource {
 /// What a rule allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// The text of the rule.
+    /// The grant as the text of a rule, for people and for the libraries. The server only prints it.
     pub rule: Box<str>,
     /// The allowed operations.
     pub operations: BTreeSet<Operation>,
@@ -96,15 +96,6 @@ impl Grant {
     /// Whether an operation is allowed.
     pub fn allows(&self, operation: Operation) -> bool {
         self.operations.contains(&operation)
-    }
-
-    /// Returns the text of a rule that allows what this one does, and `operation`.
-    pub(crate) fn rule_with(&self, operation: Operation) -> String {
-        let allowed = Operation::ALL.into_iter().filter(|other| *other == operation || self.allows(*other));
-        let methods = format!("methods={}", allowed.map(Operation::as_str).collect::<Vec<_>>().join("+"));
-        let parts = split_unquoted(&self.rule, ',').map(str::trim);
-        let others = parts.filter(|part| !part.starts_with("methods="));
-        others.chain([methods.as_str()]).collect::<Vec<_>>().join(",")
     }
 
     /// Whether the pods of a namespace are visible.

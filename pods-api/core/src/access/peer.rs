@@ -5,6 +5,10 @@
 //! what is read by process ID counts only if the peer still has its ID afterwards. An eBPF program proves
 //! that, or a pidfd of the peer (SO_PEERPIDFD).
 //!
+//! Root needs no such proof, because older kernels would otherwise serve nobody. To pass for another process, it
+//! would have to exit and let that one get its ID before the server has read `/proc`. No accident does that, and
+//! an entry does not stop a hostile root anyway.
+//!
 //! Unsafe: rustix reads credentials into a type whose process ID cannot be 0, but the kernel reports 0 for a
 //! process of another PID namespace. And rustix supports neither SO_PEERPIDFD nor SO_PEERGROUPS. So this
 //! module reads the socket options itself.
@@ -57,6 +61,11 @@ pub struct Peer {
     pub address: Option<SocketAddr>,
     /// Where the process runs. Unknown if the result might be about another process.
     pub identity: Identity,
+    /// Whether the server has found a process with the caller's ID, but cannot prove that it is the one that
+    /// connected. Before Linux 6.5, only eBPF can. Only root then has an identity.
+    pub lacks_proof: bool,
+    /// Whether it has connected to the kubelet's socket path.
+    pub is_at_kubelet_path: bool,
     /// The caller whose share the connection uses, if that does not follow from the other fields. Has no
     /// influence on what the caller may do.
     pub charged: Option<PeerKey>,
@@ -118,11 +127,12 @@ impl Peer {
             Some(name) if self.uid == 0 && is_on_host => Some(PeerKey::RootProgram(name)),
             _ => None,
         };
-        let identified = Self { executable, identity, charged, ..self.clone() };
+        let lacks_proof = !is_certain;
+        let identified = Self { executable, identity, charged, lacks_proof, ..self.clone() };
 
-        if !is_certain {
+        if lacks_proof && self.uid != 0 {
             // This may be another process. The caller uses its share, but gets none of its rights.
-            return Self { charged: Some(identified.key()), ..self };
+            return Self { charged: Some(identified.key()), lacks_proof, ..self };
         }
         if has_mapped_users && is_on_host {
             // In a user namespace, a user can have thousands of IDs. They must not get a share each.
@@ -135,7 +145,18 @@ impl Peer {
     pub fn unknown(uid: u32, gid: u32) -> Self {
         let groups = SmallVec::new();
         let identity = Identity::Unknown;
-        Self { pid: None, uid, gid, groups, executable: None, address: None, identity, charged: None }
+        Self {
+            pid: None,
+            uid,
+            gid,
+            groups,
+            executable: None,
+            address: None,
+            identity,
+            lacks_proof: false,
+            is_at_kubelet_path: false,
+            charged: None,
+        }
     }
 
     /// Creates a pod that has identified itself by a token. Its user and groups are not known.
@@ -169,12 +190,6 @@ impl Peer {
     /// Whether it is certain which process has connected and whether it runs in a pod.
     pub fn is_known(&self) -> bool {
         self.identity != Identity::Unknown
-    }
-
-    /// Whether the server has found a process with the caller's ID, but cannot prove that it is the one that
-    /// connected. Before Linux 6.5, only eBPF can.
-    pub fn needs_newer_kernel(&self) -> bool {
-        !self.is_known() && self.charged.is_some()
     }
 
     /// Whether the caller is a member of a group, by its effective or a supplementary one.
@@ -352,17 +367,18 @@ mod tests {
     }
 
     #[test]
-    fn process_that_is_not_certain_uses_its_share_but_gets_no_rights() {
+    fn process_that_is_not_certain_uses_its_share_but_only_root_gets_its_identity() {
         let identity = Identity::Pod { uid: "pod-1".into(), container: None };
-        let info = ProcessInfo {
-            executable: None,
-            name: None,
-            identity,
-            is_certain: false,
-            has_mapped_users: false,
-        };
-        let peer = Peer::unknown(0, 0).with_process(info);
-        assert_eq!((peer.key(), peer.identity), (PeerKey::Pod("pod-1".into()), Identity::Unknown));
+        for (uid, expected) in [(1000, Identity::Unknown), (0, identity.clone())] {
+            let peer = Peer::unknown(uid, 0).with_process(ProcessInfo {
+                executable: None,
+                name: None,
+                identity: identity.clone(),
+                is_certain: false,
+                has_mapped_users: false,
+            });
+            assert_eq!((peer.key(), peer.identity), (PeerKey::Pod("pod-1".into()), expected));
+        }
     }
 
     #[test]

@@ -9,16 +9,21 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use pods_api_base::wire::names::is_dns_subdomain;
-use pods_api_base::wire::{Mask, split_unquoted};
+use pods_api_base::wire::split_unquoted;
 
+use super::account::AccountName;
 use super::grant::{ClusterResource, Grant, Operation};
-use super::profile::{Profile, without_copies};
+use super::options::{EXPECTED_OPTION, GrantOptions, namespace};
 use crate::pod::{Namespace, PodUid};
 
 /// The callers that a rule is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
+    /// Root on the host, in a static pod, or in a pod of the server.
+    NodeRoot,
+    /// Root at the kubelet's socket path, whose clients expect the kubelet's rule. Only the default rules have
+    /// this subject.
+    RootAtKubeletPath,
     /// Callers with this effective user, even if the server does not know their pod.
     Uid(u32),
     /// Callers with this effective or supplementary group, even if the server does not know their pod.
@@ -26,12 +31,7 @@ pub enum Subject {
     /// Callers in pods of this namespace.
     Namespace(Namespace),
     /// Callers in pods of this service account.
-    ServiceAccount {
-        /// The account's namespace.
-        namespace: Namespace,
-        /// The account's name.
-        name: Box<str>,
-    },
+    ServiceAccount(AccountName),
     /// Callers in this pod.
     PodUid(PodUid),
     /// Callers for which the server cannot find out for certain whether they run in a pod, and in which.
@@ -59,20 +59,41 @@ pub struct RuleError {
     pub reason: String,
 }
 
-const EXPECTED_SUBJECT: &str =
-    "a rule begins with uid=N, gid=N, namespace=NS, serviceaccount=NS/NAME, pod-uid=UID or unknown";
-const EXPECTED_OPTION: &str = "the options are methods=list+get+watch+lookup+metadata, fields=a.b+c.d, \
-    namespaces=a+b, resources=namespaces+nodes and profile=redacted or no-env; another rule begins after a semicolon";
+const EXPECTED_SUBJECT: &str = "a rule begins with uid=N, gid=N, namespace=NS, serviceaccount=NS/NAME, pod-uid=UID, node-root or unknown";
 
-impl Rule {
-    /// Whether the server must know a caller's pod to apply this rule.
-    pub(super) fn is_about_pods(&self) -> bool {
-        matches!(self.subject, Subject::Namespace(_) | Subject::ServiceAccount { .. } | Subject::PodUid(_))
+impl Subject {
+    /// Whether all these callers are root.
+    pub fn is_root(&self) -> bool {
+        matches!(self, Self::NodeRoot | Self::RootAtKubeletPath | Self::Uid(0))
     }
 
-    /// Creates the rule for a user that has no option.
-    pub fn everything_for_uid(uid: u32) -> Self {
-        format!("uid={uid}").parse().expect("a user without options is a rule")
+    /// Whether this is about root in any pod. A rule for it yields to the caller's entry, which is more
+    /// specific.
+    pub(super) fn yields_to_entry(&self) -> bool {
+        matches!(self, Self::RootAtKubeletPath | Self::Uid(0))
+    }
+
+    /// Whether only callers in pods have this subject.
+    pub(super) fn is_about_pods(&self) -> bool {
+        matches!(self, Self::Namespace(_) | Self::ServiceAccount(_) | Self::PodUid(_))
+    }
+}
+
+impl Rule {
+    /// Creates the rule for a subject that has no option.
+    pub fn without_options(subject: Subject) -> Self {
+        let grant = Grant::of_everything(&subject.to_string());
+        Self::with_default_resources(subject, grant)
+    }
+
+    /// Whole namespaces and Nodes show more than the stream of metadata does. So only root without a restriction
+    /// has them, unless a rule names them.
+    fn with_default_resources(subject: Subject, mut grant: Grant) -> Self {
+        let is_restricted = !grant.is_unrestricted() || !grant.allows(Operation::Metadata);
+        if subject.is_root() && !is_restricted && grant.resources.is_empty() {
+            grant.resources = ClusterResource::ALL.into();
+        }
+        Self { subject, grant: Arc::new(grant) }
     }
 }
 
@@ -86,9 +107,9 @@ impl FromStr for Rule {
         let mut parts = split_unquoted(text, ',').map(str::trim).peekable();
 
         let first = parts.next().unwrap_or_default();
-        let subject = subject(first).map_err(|reason| error_at(first, reason))?;
+        let subject = first.parse().map_err(|reason| error_at(first, reason))?;
 
-        let mut grant = Grant::of_everything(text);
+        let mut options = GrantOptions::default();
         let mut given = BTreeSet::new();
         while let Some(part) = parts.next() {
             let Some((name, value)) = part.split_once('=') else {
@@ -104,22 +125,11 @@ impl FromStr for Rule {
                     values.push(path);
                 }
             }
-            restrict(&mut grant, name, &values.join("+")).map_err(|reason| error_at(part, reason))?;
+            options.add(name, &values.join("+")).map_err(|reason| error_at(part, reason))?;
         }
 
-        // The other options restrict only pods. They would not keep the labels and annotations of namespaces
-        // and the Node from a caller, so a rule with any of them must name that method.
-        let has_restriction = given.iter().any(|name| *name != "resources");
-        if has_restriction && !given.contains("methods") {
-            grant.operations = Operation::ON_PODS.into();
-        }
-
-        // Whole objects show more than the stream of metadata does, so all other callers must ask for them.
-        let is_restricted = !grant.is_unrestricted() || !grant.allows(Operation::Metadata);
-        if subject == Subject::Uid(0) && !is_restricted && !given.contains("resources") {
-            grant.resources = ClusterResource::ALL.into();
-        }
-        Ok(Self { subject, grant: Arc::new(grant) })
+        let grant = options.into_grant(text).map_err(|reason| error_at(text, reason))?;
+        Ok(Self::with_default_resources(subject, grant))
     }
 }
 
@@ -127,56 +137,37 @@ impl fmt::Display for Subject {
     /// Writes the subject as in a rule.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::NodeRoot => f.write_str("node-root"),
+            Self::RootAtKubeletPath => Self::Uid(0).fmt(f),
             Self::Uid(uid) => write!(f, "uid={uid}"),
             Self::Gid(gid) => write!(f, "gid={gid}"),
             Self::Namespace(namespace) => write!(f, "namespace={namespace}"),
-            Self::ServiceAccount { namespace, name } => write!(f, "serviceaccount={namespace}/{name}"),
+            Self::ServiceAccount(account) => write!(f, "serviceaccount={account}"),
             Self::PodUid(uid) => write!(f, "pod-uid={uid}"),
             Self::Unknown => f.write_str("unknown"),
         }
     }
 }
 
-/// Applies the option `name=value` of a rule to its grant. The error says what is wrong with the option.
-fn restrict(grant: &mut Grant, name: &str, value: &str) -> Result<(), String> {
-    match name {
-        "methods" => grant.operations = operations(value)?,
-        "fields" => {
-            grant.visible_fields = grant.visible_fields.intersection(&without_copies(&fields(value)?));
-        }
-        "namespaces" => grant.namespaces = Some(namespaces(value)?),
-        "resources" => grant.resources = resources(value)?,
-        "profile" => {
-            grant.visible_fields =
-                grant.visible_fields.intersection(value.parse::<Profile>()?.visible_fields());
-        }
-        _ => return Err(EXPECTED_OPTION.to_owned()),
-    }
-    Ok(())
-}
+impl FromStr for Subject {
+    type Err = String;
 
-/// Parses the first part of a rule, such as `uid=0`. The error says what is wrong with it.
-fn subject(text: &str) -> Result<Subject, String> {
-    if text == "unknown" {
-        return Ok(Subject::Unknown);
-    }
-    let (name, value) = text.split_once('=').ok_or_else(|| EXPECTED_SUBJECT.to_owned())?;
-    match name {
-        "uid" => Ok(Subject::Uid(number(value)?)),
-        "gid" => Ok(Subject::Gid(number(value)?)),
-        "namespace" => Ok(Subject::Namespace(namespace(value)?)),
-        "serviceaccount" => match value.split_once('/') {
-            Some((account_namespace, name)) if is_dns_subdomain(name) => {
-                Ok(Subject::ServiceAccount { namespace: namespace(account_namespace)?, name: name.into() })
-            }
-            _ => {
-                Err("give it as NAMESPACE/NAME; namespace=NAMESPACE matches all pods of a namespace"
-                    .to_owned())
-            }
-        },
-        "pod-uid" if value.is_empty() => Err("the UID is missing".to_owned()),
-        "pod-uid" => Ok(Subject::PodUid(value.into())),
-        _ => Err(EXPECTED_SUBJECT.to_owned()),
+    /// Parses the first part of a rule, such as `uid=0`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.split_once('=') {
+            None if text == "node-root" => Ok(Self::NodeRoot),
+            None if text == "unknown" => Ok(Self::Unknown),
+            Some(("uid", value)) => number(value).map(Self::Uid),
+            Some(("gid", value)) => number(value).map(Self::Gid),
+            Some(("namespace", value)) => namespace(value).map(Self::Namespace),
+            Some(("serviceaccount", value)) => match value.parse() {
+                Ok(account) => Ok(Self::ServiceAccount(account)),
+                Err(reason) => Err(format!("{reason}; namespace=NAMESPACE matches all pods of a namespace")),
+            },
+            Some(("pod-uid", "")) => Err("the UID is missing".to_owned()),
+            Some(("pod-uid", value)) => Ok(Self::PodUid(value.into())),
+            _ => Err(EXPECTED_SUBJECT.to_owned()),
+        }
     }
 }
 
@@ -189,44 +180,10 @@ fn number(text: &str) -> Result<u32, String> {
     }
 }
 
-fn namespace(text: &str) -> Result<Namespace, String> {
-    if Namespace::is_valid(text) {
-        Ok(text.into())
-    } else {
-        Err(format!("{text:?} is not the name of a namespace"))
-    }
-}
-
-fn operations(text: &str) -> Result<BTreeSet<Operation>, String> {
-    let find = |name: &str| {
-        let operation = Operation::ALL.into_iter().find(|operation| operation.as_str() == name);
-        operation.ok_or_else(|| format!("{name:?} is none of list, get, watch, lookup and metadata"))
-    };
-    text.split('+').map(find).collect()
-}
-
-fn resources(text: &str) -> Result<BTreeSet<ClusterResource>, String> {
-    let find = |name: &str| {
-        let resource = ClusterResource::ALL.into_iter().find(|resource| resource.as_str() == name);
-        resource.ok_or_else(|| format!("{name:?} is neither namespaces nor nodes; each rule has the pods"))
-    };
-    text.split('+').map(find).collect()
-}
-
-fn fields(text: &str) -> Result<Mask, String> {
-    if text.is_empty() {
-        return Err("no field is named".to_owned());
-    }
-    let paths: Vec<_> = split_unquoted(text, '+').collect();
-    Mask::parse(&paths.join(",")).map_err(|error| error.to_string())
-}
-
-fn namespaces(text: &str) -> Result<BTreeSet<Namespace>, String> {
-    text.split('+').map(namespace).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use pods_api_base::wire::Mask;
+
     use super::*;
 
     fn rule(text: &str) -> Rule {
@@ -237,6 +194,7 @@ mod tests {
     fn subject_is_displayed_as_in_its_rule() {
         for text in [
             "uid=0",
+            "node-root",
             "gid=990",
             "namespace=kube-system",
             "serviceaccount=kube-system/cilium",
@@ -269,6 +227,8 @@ mod tests {
             |rule: Rule| rule.grant.resources.iter().map(|it| it.as_str()).collect::<Vec<_>>().join("+");
         for (text, expected) in [
             ("uid=0", "namespaces+nodes"),
+            ("node-root", "namespaces+nodes"),
+            ("node-root,profile=no-env", ""),
             ("uid=0,methods=list+get+watch+lookup+metadata", "namespaces+nodes"),
             ("uid=0,resources=nodes", "nodes"),
             ("uid=0,profile=no-env", ""),
@@ -282,7 +242,7 @@ mod tests {
         ] {
             assert_eq!(names(rule(text)), expected, "{text}");
         }
-        assert_eq!([0, 7].map(Rule::everything_for_uid).map(names), ["namespaces+nodes", ""]);
+        assert_eq!([0, 7].map(Subject::Uid).map(Rule::without_options).map(names), ["namespaces+nodes", ""]);
     }
 
     #[test]

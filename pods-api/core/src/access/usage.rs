@@ -9,6 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crossbeam::utils::CachePadded;
 use thread_local::ThreadLocal;
 
+use super::account::AccountName;
+use super::entry::Entry;
+use super::policy::Policy;
+use super::rule::Rule;
+
 /// What the callers of one rule or entry have done since the start of the server.
 #[derive(Debug, Default)]
 pub(super) struct Usage(ThreadLocal<UsageMeter>);
@@ -32,12 +37,52 @@ pub struct UsageTotals {
     pub denials: u64,
 }
 
+/// What the callers of one rule or entry have done.
+#[derive(Debug)]
+pub struct UsageReport {
+    pub source: UsageSource,
+    pub totals: UsageTotals,
+}
+
+/// Whose callers a [`UsageReport`] counts.
+#[derive(Debug)]
+pub enum UsageSource {
+    Rule(Rule),
+    Entry(AccountName, Arc<Entry>),
+    /// The callers that no rule and no entry is about.
+    Others,
+}
+
 #[derive(Debug, Default)]
 struct Counters {
     calls: AtomicU64,
     sent_bytes: AtomicU64,
     connections: AtomicU64,
     denials: AtomicU64,
+}
+
+impl Policy {
+    /// Counts for the callers about which the policy cannot decide yet.
+    pub(crate) fn meter_of_undecided(&self) -> &UsageMeter {
+        self.usage_of_others.meter()
+    }
+
+    /// Returns what the callers of each rule, those of each entry, and all others have done. Leaves out a rule
+    /// that has the subject of an earlier one, because it has no callers.
+    pub fn usage(&self) -> Vec<UsageReport> {
+        let mut reports = Vec::new();
+        let mut add = |source, usage: &Usage| reports.push(UsageReport { source, totals: usage.totals() });
+        for (position, rule) in self.rules().iter().enumerate() {
+            if self.rules()[..position].iter().all(|earlier| earlier.subject != rule.subject) {
+                add(UsageSource::Rule(rule.clone()), &self.usage_of_rules[position]);
+            }
+        }
+        for (account, known) in self.entries().load().of_accounts() {
+            add(UsageSource::Entry(account.clone(), known.entry.clone()), &known.usage);
+        }
+        add(UsageSource::Others, &self.usage_of_others);
+        reports
+    }
 }
 
 impl Usage {

@@ -21,6 +21,7 @@ pub struct PodSketch {
     namespace: String,
     name: String,
     labels: Vec<(String, String)>,
+    is_static: bool,
     ips: Vec<String>,
     container_ids: Vec<String>,
     service_account: String,
@@ -40,6 +41,7 @@ impl PodSketch {
             namespace: "default".into(),
             name: format!("pod-{uid}"),
             labels: Vec::new(),
+            is_static: false,
             ips: Vec::new(),
             container_ids: Vec::new(),
             service_account: String::new(),
@@ -121,6 +123,13 @@ impl PodSketch {
         pod.into()
     }
 
+    /// Gives the pod the annotation of a static pod.
+    #[must_use]
+    pub fn of_file(mut self) -> Self {
+        self.is_static = true;
+        self
+    }
+
     fn encode_metadata(&self) -> Vec<u8> {
         let mut metadata = Vec::new();
         put_length_field(&mut metadata, 1, self.name.as_bytes());
@@ -132,6 +141,12 @@ impl PodSketch {
             put_length_field(&mut entry, 1, key.as_bytes());
             put_length_field(&mut entry, 2, value.as_bytes());
             put_length_field(&mut metadata, 11, &entry);
+        }
+        if self.is_static {
+            let mut entry = Vec::new();
+            put_length_field(&mut entry, 1, pods_api_base::wire::annotations::CONFIG_SOURCE.as_bytes());
+            put_length_field(&mut entry, 2, b"file");
+            put_length_field(&mut metadata, 12, &entry);
         }
         metadata
     }
@@ -225,6 +240,15 @@ pub fn snapshot_of(pods: &[PodSketch]) -> Snapshot {
         table.insert(&record_of(&pod.source_pod(), 1));
     }
     Snapshot::new(Revision(1), table, Tombstones::default())
+}
+
+/// Creates a snapshot that has only the tombstone of a pod.
+#[cfg(test)]
+pub(crate) fn snapshot_with_deleted(record: &Arc<Record>) -> Snapshot {
+    let mut tombstones = Tombstones::default();
+    let left = std::time::Instant::now();
+    tombstones.insert(super::Tombstone { record: record.clone(), deleted: Revision(2), left });
+    Snapshot::new(Revision(2), PodTable::default(), tombstones)
 }
 
 /// Decodes a complete gRPC message.

@@ -13,7 +13,8 @@ use super::refusal::Refusal;
 use super::refusal_log::{RefusalLog, RefusalReason};
 use super::status::ReportStatus;
 use crate::access::{
-    Grant, Identify, MeteredConnection, Operation, Peer, Policy, RateClass, Resource, Shares, UsageMeter,
+    Grant, Identify, MeteredConnection, Operation, Peer, Policy, RateClass, Resource, Shares, Undecided,
+    UsageMeter,
 };
 use crate::pod::{Locate, PodStore};
 use crate::watch::{Hub, WatcherInfo};
@@ -224,18 +225,33 @@ impl Service {
     #[inline]
     fn admit_as(&self, caller: &Caller, kind: CallKind, mut class: RateClass) -> Result<(), Refusal> {
         self.meter(caller).count_call();
-        if kind != CallKind::Other {
-            let grant = self.grant(caller)?;
-            if let Some(operation) = kind.operation()
-                && !grant.allows(operation)
-            {
-                return Err(self.deny(caller, &Denial::Operation(grant.clone(), operation)));
-            }
-        } else if !self.is_admitted(caller) {
-            class = RateClass::Unadmitted;
+        match kind {
+            CallKind::Other if self.is_admitted(caller) => {}
+            CallKind::Other => class = RateClass::Unadmitted,
+            // A lookup can wait for that pod, and checks the policy afterwards.
+            CallKind::Lookup if self.awaits_pod(caller) => class = RateClass::Unadmitted,
+            _ => self.require(caller, kind)?,
         }
         let admitted = caller.share.take_token(class);
         admitted.map_err(|limited| self.limit(caller, RefusalReason::RateLimit, limited.into()))
+    }
+
+    /// Checks whether the policy allows the caller this kind of call.
+    #[inline]
+    pub(super) fn require(&self, caller: &Caller, kind: CallKind) -> Result<(), Refusal> {
+        let grant = self.grant(caller)?;
+        match kind.operation() {
+            Some(operation) if !grant.allows(operation) => {
+                Err(self.deny(caller, &Denial::Operation(grant.clone(), operation)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the policy cannot decide about the caller until the server has received its pod.
+    pub fn awaits_pod(&self, caller: &Caller) -> bool {
+        let decision = caller.decide(&self.policy, &self.store);
+        matches!(decision, Err(Undecided::Rule(_) | Undecided::Entries)) && caller.peer.is_known()
     }
 
     /// Returns a reader that shows an admitted caller what its rule grants.
@@ -289,12 +305,14 @@ impl Service {
 
     /// Counts and logs a call that the policy refuses.
     pub(super) fn refuse(&self, caller: &Caller, refusal: Refusal) -> Refusal {
-        self.refusals.count(RefusalReason::Policy);
         // A caller that is asked to retry is not denied.
-        if matches!(refusal, Refusal::Forbidden(_)) {
-            self.meter(caller).count_denial();
-            self.refusals.record_denial(&caller.peer, &self.store);
+        if let Refusal::UnknownPod(_) = refusal {
+            self.refusals.log_retry(&caller.peer, &refusal);
+            return refusal;
         }
+        self.refusals.count(RefusalReason::Policy);
+        self.meter(caller).count_denial();
+        self.refusals.record_denial(&caller.peer, &self.store);
         self.refusals.log(&caller.peer, &self.store, "call refused by the access policy", &refusal);
         refusal
     }

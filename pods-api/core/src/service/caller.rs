@@ -2,6 +2,9 @@
 
 use std::sync::{Arc, OnceLock};
 
+use pods_api_base::wire::number;
+use pods_api_base::wire::varint::last_field;
+
 use super::denial::Denial;
 use crate::access::{Decision, Grant, Peer, PeerKey, Policy, Share, Undecided};
 use crate::pod::PodStore;
@@ -18,11 +21,19 @@ pub struct Caller {
     /// the control thread, so neither stores an outdated decision after the connection has checked it.
     decision: OnceLock<Decision>,
     is_admitted_by_label: bool,
+    /// The first lookup of a process sets it, because it never changes.
+    has_host_pid: OnceLock<bool>,
 }
 
 impl Caller {
     pub(super) fn new(peer: Peer, share: Arc<Share>) -> Self {
-        Self { peer, share, decision: OnceLock::new(), is_admitted_by_label: false }
+        Self {
+            peer,
+            share,
+            decision: OnceLock::new(),
+            is_admitted_by_label: false,
+            has_host_pid: OnceLock::new(),
+        }
     }
 
     /// Grants everything, without an access rule.
@@ -51,6 +62,20 @@ impl Caller {
         }
         let decision = policy.decide(&self.peer, &store.load())?;
         Ok(self.decision.get_or_init(|| decision))
+    }
+
+    /// Whether the caller has the process IDs of the server, as far as its pod tells. `None` while the server
+    /// lacks that pod.
+    pub(super) fn has_node_pids(&self, policy: &Policy, store: &PodStore) -> Option<bool> {
+        let Some(uid) = self.peer.pod().filter(|uid| policy.own_pod() != Some(*uid)) else {
+            return Some(true);
+        };
+        if let Some(known) = self.has_host_pid.get() {
+            return Some(*known);
+        }
+        let pods = store.load();
+        let host_pid = last_field(pods.get_or_deleted(uid.as_str())?.view().spec, number::SPEC_HOST_PID);
+        Some(*self.has_host_pid.get_or_init(|| host_pid.is_some_and(|field| field.varint() == Some(1))))
     }
 
     /// The stored decision.

@@ -10,6 +10,11 @@ use super::refusal::Refusal;
 use crate::access::{DEFAULT_PROFILE, Entry, Grant, Operation, Peer, Policy, Subject, Undecided};
 use crate::pod::Snapshot;
 
+const UNKNOWN_ROOT: &str = "the server cannot see whether this process of root runs on the host or in a pod; give the \
+    server hostPID and the node's cgroups, as the check kernel of pods-api doctor describes, and keep the process running \
+    that opens the connection; or make uid=0 the first --allow rule, which also gives root everything in each pod \
+    without an entry";
+
 /// Why the policy refuses a call.
 #[derive(Debug)]
 pub(super) enum Denial {
@@ -28,8 +33,9 @@ impl Denial {
     pub(super) fn refusal(&self, policy: &Policy, caller: &Caller, pods: &Snapshot) -> Refusal {
         let peer = &caller.peer;
         let reason = match self {
-            Self::NoRule => {
-                let advice = how_to_admit(policy, &Policy::narrowest_subject(peer, pods));
+            Self::NoRule | Self::Undecided(_) if peer.uid == 0 && !peer.is_known() => UNKNOWN_ROOT.to_owned(),
+            Self::NoRule | Self::Undecided(Undecided::DeniedForNow) => {
+                let advice = how_to_admit(policy, &policy.narrowest_subject(peer, pods));
                 format!("no --allow rule matches this caller{advice}")
             }
             Self::Entry(entry) => entry.to_string(),
@@ -38,7 +44,8 @@ impl Denial {
             // reconnects later than the kubelet.
             Self::Undecided(undecided) => {
                 return Refusal::UnknownPod(format!(
-                    "the caller's pod is not known to this server yet, and {} on it; retry the call (seen as: {peer})",
+                    "the caller's pod is not known to this server yet, and {} on it; retry the call, and if this lasts, check the \
+                     server's sources with pods-api doctor (seen as: {peer})",
                     what_depends(undecided)
                 ));
             }
@@ -50,10 +57,10 @@ impl Denial {
                         entry.name
                     ),
                     None => format!(
-                        "the rule for this caller, --allow {:?}, leaves {method} out of its methods; change it to {} \
-                         to allow the call",
+                        "the rule for this caller, --allow {:?}, leaves {method} out of its methods; give it the option \
+                         methods={} to allow the call",
                         grant.rule,
-                        grant.rule_with(*operation)
+                        methods_with(grant, *operation)
                     ),
                 }
             }
@@ -62,10 +69,15 @@ impl Denial {
     }
 }
 
+fn methods_with(grant: &Grant, operation: Operation) -> String {
+    let allowed = Operation::ALL.into_iter().filter(|other| *other == operation || grant.allows(*other));
+    allowed.map(Operation::as_str).collect::<Vec<_>>().join("+")
+}
+
 fn what_depends(undecided: &Undecided) -> String {
     match undecided {
         Undecided::Rule(grant) => format!("--allow {:?} depends", grant.rule),
-        Undecided::Entries => "the entries depend".to_owned(),
+        Undecided::Entries | Undecided::DeniedForNow => "the entries depend".to_owned(),
     }
 }
 
@@ -82,7 +94,7 @@ fn explain_unknown(policy: &Policy, undecided: &Undecided, peer: &Peer) -> Strin
 
     let warning = warning_of_user_rule(policy, &Subject::Uid(uid));
     let rule = format!("make uid={uid},profile={DEFAULT_PROFILE} the first --allow rule{warning}");
-    if peer.needs_newer_kernel() {
+    if peer.lacks_proof {
         return format!(
             "before Linux 6.5, the server can identify a caller that has started after it only with eBPF and while the \
              process that connected runs, and {depends} on the caller's pod; check the line ebpf of pods-api doctor, or \
@@ -107,25 +119,25 @@ fn warning_of_user_rule(policy: &Policy, subject: &Subject) -> &'static str {
 
 /// Returns the end of the sentence which says that no rule matches a subject.
 fn how_to_admit(policy: &Policy, subject: &Subject) -> String {
-    let Subject::ServiceAccount { namespace, name } = subject else {
+    let Subject::ServiceAccount(account) = subject else {
         // The first --allow replaces the default rules.
-        let admits_root = policy.rules().iter().any(|rule| rule.subject == Subject::Uid(0));
+        let admits_root = policy.rules().iter().any(|rule| rule.subject.is_root());
         let order = if admits_root { ", before the rule for root" } else { "" };
         let warning = warning_of_user_rule(policy, subject);
         return format!("; add the rule {subject},profile={DEFAULT_PROFILE} to allow it{order}{warning}");
     };
 
-    let entry = format!("a file with the line \"serviceAccount: {namespace}/{name}\"");
-    let step = match (policy.chart_value_for(subject), policy.entry_directory()) {
+    let entry = format!("a file with the line \"serviceAccount: {account}\"");
+    let step = match (policy.chart_value_for(account), policy.entry_directory()) {
         (Some(value), _) => format!("add one with helm upgrade --reset-then-reuse-values --set {value}"),
         (None, Some(directory)) => format!("add {entry} to {}", directory.display()),
         (None, None) => format!("start the server with --accounts-dir, and add {entry} to that directory"),
     };
-    let warning = match &**name {
+    let warning = match account.name() {
         "default" => "; other pods share that service account, so better give this one its own",
         _ => "",
     };
-    format!(", and the service account {namespace}/{name} has no entry; {step}{warning}")
+    format!(", and the service account {account} has no entry; {step}{warning}")
 }
 
 #[cfg(test)]
@@ -133,7 +145,7 @@ mod tests {
     use super::*;
 
     fn advice(policy: &Policy, subject: &str) -> String {
-        how_to_admit(policy, &subject.parse::<crate::access::Rule>().unwrap().subject)
+        how_to_admit(policy, &subject.parse().unwrap())
     }
 
     #[test]
@@ -156,7 +168,7 @@ mod tests {
         let policy = policy.with_entry_directory(Some("/accounts".into()));
         assert!(advice(&policy, "serviceaccount=shop/agent").ends_with("shop/agent\" to /accounts"));
         assert!(advice(&policy, "uid=7").contains("also replaces the entries of pods that run as this user"));
-        for subject in ["uid=7", "uid=0", "namespace=shop", "pod-uid=u1", "unknown"] {
+        for subject in ["uid=7", "node-root", "namespace=shop", "pod-uid=u1", "unknown"] {
             assert!(advice(&policy, subject).contains(&format!("the rule {subject},profile=redacted to")));
         }
     }

@@ -79,9 +79,11 @@ impl Search<'_> {
             LookupKey::Name(namespace, name) => {
                 self.find_by_field(key, self.pods.by_name(namespace, name), deleted.by_name(namespace, name))
             }
-            LookupKey::Ip(ip) => self.find_by_address(key, *ip),
+            LookupKey::Ip(ip) | LookupKey::IpOrFormerOwner(ip) => self.find_by_address(key, *ip),
             LookupKey::Container(prefix) => self.find_located(key, self.find_container(prefix)?),
-            LookupKey::Process(pid) => self.find_located(key, self.locate.process(*pid, self.pods)),
+            LookupKey::Process(pid) | LookupKey::NodeProcess(pid) => {
+                self.find_located(key, self.locate.process(*pid, self.pods))
+            }
             LookupKey::CgroupPath(path) => self.find_located(key, self.locate.cgroup_path(path, self.pods)),
             LookupKey::Cgroup(id) => self.find_cgroup(key, *id),
         }
@@ -104,7 +106,7 @@ impl Search<'_> {
     /// Like [`Search::find`], but never reads `/proc`: before Linux 6.8, that waits while a container starts.
     pub(super) fn find_at_once(&self, key: &LookupKey) -> Option<Result<FoundPod, LookupError>> {
         match key {
-            LookupKey::Process(pid) => {
+            LookupKey::Process(pid) | LookupKey::NodeProcess(pid) => {
                 let location = self.locate.recorded_process(*pid, self.pods)?;
                 Some(self.find_location(key, &location))
             }

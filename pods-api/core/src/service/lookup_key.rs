@@ -19,12 +19,16 @@ pub enum LookupKey {
     Uid(String),
     /// The namespace and the name of the pod.
     Name(Namespace, PodName),
-    /// An address of the pod.
+    /// An address that the pod has.
     Ip(IpAddr),
+    /// The same, or else an address that the pod was the last to release.
+    IpOrFormerOwner(IpAddr),
     /// The ID of a container or sandbox, or the beginning of one.
     Container(String),
-    /// A process in the pod.
+    /// A process in the pod, with the ID that the caller sees.
     Process(Pid),
+    /// The same, with an ID of which the caller says that it is the node's.
+    NodeProcess(Pid),
     /// The path of a cgroup of the pod.
     CgroupPath(String),
     /// The kernel's ID of a cgroup of the pod.
@@ -68,13 +72,28 @@ impl LookupKey {
 }
 
 impl LookupKey {
+    /// Applies the two parameters with which a caller accepts an answer that can name somebody else. Each has no
+    /// effect on other kinds of keys.
+    #[must_use]
+    pub fn with_parameters(self, former_owner: bool, node_pid: bool) -> Self {
+        match self {
+            Self::Ip(ip) if former_owner => Self::IpOrFormerOwner(ip),
+            Self::Process(pid) if node_pid => Self::NodeProcess(pid),
+            key => key,
+        }
+    }
+
     /// The fields of a pod that a lookup by this key reveals. Every caller may use UIDs, as in GetPod.
     /// Processes and cgroups are not fields of a pod.
     pub(super) fn fields(&self) -> &'static [&'static str] {
         match self {
-            Self::Uid(_) | Self::Process(_) | Self::CgroupPath(_) | Self::Cgroup(_) => &[],
+            Self::Uid(_)
+            | Self::Process(_)
+            | Self::NodeProcess(_)
+            | Self::CgroupPath(_)
+            | Self::Cgroup(_) => &[],
             Self::Name(..) => &["metadata.namespace", "metadata.name"],
-            Self::Ip(_) => &["status.podIPs"],
+            Self::Ip(_) | Self::IpOrFormerOwner(_) => &["status.podIPs"],
             Self::Container(_) => &["status.containerStatuses.containerID"],
         }
     }
@@ -82,12 +101,12 @@ impl LookupKey {
     /// Whether this is a process. To find its pod, the server reads `/proc`, which can take milliseconds.
     #[must_use]
     pub fn is_process(&self) -> bool {
-        matches!(self, Self::Process(_))
+        matches!(self, Self::Process(_) | Self::NodeProcess(_))
     }
 
     /// Whether another pod can have the same key after this one.
     pub(super) fn is_reused(&self) -> bool {
-        matches!(self, Self::Name(..) | Self::Ip(_))
+        matches!(self, Self::Name(..) | Self::Ip(_) | Self::IpOrFormerOwner(_))
     }
 
     /// Describes the pod or container to find, for error messages.
@@ -95,9 +114,9 @@ impl LookupKey {
         match self {
             Self::Uid(uid) => format!("pod with UID {uid}"),
             Self::Name(namespace, name) => format!("pod {namespace}/{name}"),
-            Self::Ip(ip) => format!("pod with IP {ip}"),
+            Self::Ip(ip) | Self::IpOrFormerOwner(ip) => format!("pod with IP {ip}"),
             Self::Container(id) => format!("container {id}"),
-            Self::Process(pid) => format!("pod of process {pid}"),
+            Self::Process(pid) | Self::NodeProcess(pid) => format!("pod of process {pid}"),
             Self::CgroupPath(path) => format!("pod of cgroup path {path:?}"),
             Self::Cgroup(id) => format!("pod of cgroup {id}"),
         }

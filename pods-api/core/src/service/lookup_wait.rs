@@ -7,12 +7,13 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::admission::Service;
+use super::admission::{CallKind, Service};
+use super::caller::Caller;
 use super::lookup::{FoundPod, LookupError, Search};
 use super::lookup_key::LookupKey;
 use super::reader::{PodReader, VisibleFields};
 use super::refusal::Refusal;
-use crate::access::{Resource, Share};
+use crate::access::{Operation, Resource, Share};
 
 /// The longest wait.
 pub const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -40,26 +41,38 @@ impl Wake for Lookups {
 }
 
 impl PodReader<'_> {
-    /// Finds a pod, as [`Lookups::find`] does, but does not wait. `None` if there is no such pod yet, if only
-    /// the kernel shows the container, if only `/proc` shows the process, or if the lookup fails.
-    #[must_use]
-    pub fn find_at_once(&self, key: &LookupKey, fields: &VisibleFields) -> Option<FoundPod> {
-        self.answer_at_once(key, fields)?.ok()
-    }
-
-    /// Like [`PodReader::find_at_once`], but also returns a failure that can no longer change.
+    /// Finds a pod, as [`Lookups::find`] does, but does not wait. Returns a failure only if it can no longer
+    /// change. `None` if there is no such pod yet, if only the kernel shows the container, if only `/proc` shows
+    /// the process, or if the caller may not make this lookup.
     pub fn answer_at_once(
         &self,
         key: &LookupKey,
         fields: &VisibleFields,
     ) -> Option<Result<FoundPod, Refusal>> {
+        if !self.grant.allows(Operation::Lookup) {
+            return None;
+        }
         self.grant.require_visible(key.fields()).ok()?;
+        self.require_node_pids(key).ok()?;
         let found = self.with_search(fields, !key.is_reused(), |search| search.find_at_once(key));
         match found? {
             Ok(found) if found.unreported_id.is_some() => None,
             Ok(found) => Some(Ok(found)),
             Err(LookupError::Final(refusal)) => Some(Err(refusal)),
             Err(LookupError::NotYet(_)) => None,
+        }
+    }
+
+    /// Checks that a process ID means the same process to the caller and to the server.
+    fn require_node_pids(&self, key: &LookupKey) -> Result<(), LookupError> {
+        let LookupKey::Process(_) = key else { return Ok(()) };
+        match self.caller.has_node_pids(&self.service.policy, &self.service.store) {
+            Some(true) => Ok(()),
+            Some(false) => Err(LookupError::Final(Refusal::OtherPidNamespace)),
+            None => Err(LookupError::NotYet(Refusal::UnknownPod(
+                "the caller's pod is not known to this server yet, so it may lack hostPID; retry the call"
+                    .to_owned(),
+            ))),
         }
     }
 
@@ -104,9 +117,32 @@ impl Lookups {
         lookups
     }
 
+    /// Waits up to `wait` for the caller's own pod, if the policy depends on it. Returns what is left of `wait`.
+    ///
+    /// # Errors
+    /// The caller has too many waiting lookups.
+    pub async fn wait_for_caller(
+        &self,
+        service: &Service,
+        caller: &Caller,
+        wait: Duration,
+    ) -> Result<Duration, Refusal> {
+        let wait = wait.min(MAX_WAIT);
+        let start = Instant::now();
+        let has_arrived = || match service.awaits_pod(caller) {
+            true => Err(LookupError::NotYet(Refusal::UnknownPod(String::new()))),
+            false => Ok(()),
+        };
+        match self.until_found(wait, false, &caller.share, has_arrived).await {
+            // If the pod is still missing, the policy explains that.
+            Ok(()) | Err(Refusal::UnknownPod(_)) => Ok(wait.saturating_sub(start.elapsed())),
+            Err(refusal) => Err(service.log_if_exhausted(caller, refusal)),
+        }
+    }
+
     /// Finds a pod, and returns these fields of it. If there is none, waits for it up to `wait`, but at most
-    /// a minute. By name or address, returns a deleted pod only after the wait, because the next pod can have
-    /// the same key. By address, this also applies to a finished pod.
+    /// a minute. By name, returns a deleted pod only after the wait, because the next pod can have the same
+    /// name. The same holds for the former owner of an address, if the key asks for it.
     ///
     /// # Errors
     /// There is no such pod, several pods match, or the caller's rule hides the field that the key names.
@@ -118,21 +154,27 @@ impl Lookups {
         wait: Duration,
     ) -> Result<FoundPod, Refusal> {
         let PodReader { service, caller, grant } = reader;
+        service.require(caller, CallKind::Lookup)?;
         grant.require_visible(key.fields()).map_err(|hidden| reader.forbid("finding", hidden))?;
         let start = Instant::now();
-        if matches!(key, LookupKey::Process(_) | LookupKey::Cgroup(_)) {
+        let wait = wait.min(MAX_WAIT);
+        self.until_found(wait, false, &caller.share, || reader.require_node_pids(key)).await?;
+        let left = wait.saturating_sub(start.elapsed());
+        if key.is_process() || matches!(key, LookupKey::Cgroup(_)) {
             let _ = tokio::time::timeout(MAX_EVENT_WAIT, self.until_events_are_read(service)).await;
         }
 
         // If the next pod can have the same key, a pod that has ended counts only after the wait.
         let finds_ended = !key.is_reused();
         let search = || reader.search(key, fields, finds_ended);
-        let found = match self.until_found(wait.min(MAX_WAIT), key.is_process(), &caller.share, search).await
-        {
+        let found = match self.until_found(left, key.is_process(), &caller.share, search).await {
             Ok(found) => found,
             Err(refusal) => {
                 if !finds_ended && let Ok(ended) = reader.search(key, fields, true) {
-                    return Ok(ended);
+                    return match key {
+                        LookupKey::Ip(ip) if ended.is_address_released => Err(Refusal::Released(*ip)),
+                        _ => Ok(ended),
+                    };
                 }
                 return Err(service.log_if_exhausted(caller, refusal));
             }

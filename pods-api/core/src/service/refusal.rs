@@ -1,5 +1,6 @@
 //! Why a call fails, for every protocol.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::access::{Exhausted, RateLimited};
@@ -30,6 +31,19 @@ pub enum Refusal {
     /// The key of a lookup certainly belongs to no pod, but to the host.
     #[error("{0}")]
     OfHost(String),
+    /// A pod has released this address, and no other one has it.
+    #[error(
+        "no pod has the IP {0} now, but one has just released it; to get that pod, ask for the former owner \
+         (former_owner in gRPC, former-owner=true over HTTP, --former-owner on the command line)"
+    )]
+    Released(IpAddr),
+    /// The caller looks up a process ID, and has a PID namespace of its own.
+    #[error(
+        "the caller's pod has no hostPID, so its process IDs are not those of the node; look up the cgroup, or give \
+         the pod hostPID, or say that the ID is the node's, as one from eBPF is (node_pid in gRPC, node-pid=true over \
+         HTTP, --node-pid on the command line)"
+    )]
+    OtherPidNamespace,
     /// Several pods match, and the call is about one.
     #[error("{0}")]
     Ambiguous(String),
@@ -58,6 +72,7 @@ impl Refusal {
         match self {
             Self::OfHost(_) => Some("HOST"),
             Self::NotFound(_) => Some("UNKNOWN"),
+            Self::Released(_) => Some("RELEASED"),
             Self::Ambiguous(_) => Some("SHARED"),
             _ => None,
         }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use pods_api_base::util::lock;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::access::{AccountName, Peer, PeerKey};
 use crate::pod::{PodStore, PodUid};
@@ -75,6 +75,8 @@ impl RefusalReason {
 pub struct RefusalLog {
     counts: [AtomicU64; RefusalReason::ALL.len()],
     callers: LoggedCallers<PeerKey>,
+    /// A new pod is often asked to retry just before its denial, which must be logged, too.
+    retrying: LoggedCallers<PeerKey>,
     /// Clients without a valid token have their own tables, so that they cannot keep callers out of the log.
     addresses: LoggedCallers<IpAddr>,
     evicted: LoggedCallers<IpAddr>,
@@ -147,6 +149,16 @@ impl RefusalLog {
             reason = shortened(reason),
             more_since_last = (more > 0).then_some(more),
             "{event}"
+        );
+    }
+
+    /// Logs that a caller was asked to retry, at most once a minute.
+    pub(super) fn log_retry(&self, peer: &Peer, reason: &dyn Display) {
+        let Some(more) = self.retrying.register(peer.key(), Instant::now()) else { return };
+        info!(
+            reason = shortened(reason),
+            more_since_last = (more > 0).then_some(more),
+            "asked a caller to retry"
         );
     }
 

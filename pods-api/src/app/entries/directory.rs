@@ -12,6 +12,10 @@ use pods_api_core::access::EntryFiles;
 
 const VERSION_LINK: &str = "..data";
 
+/// The endings of the copies that editors, `patch` and package managers leave beside a file.
+const BACKUP_ENDINGS: [&str; 12] =
+    ["~", "#", ".bak", ".orig", ".rej", ".save", ".swp", ".tmp", ".old", ".dpkg-old", ".rpmsave", ".rpmnew"];
+
 /// The limit of a whole ConfigMap.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
@@ -27,7 +31,7 @@ pub(super) struct DirectoryContent {
 }
 
 impl DirectoryContent {
-    /// Reads all files whose names do not begin with a dot. Leaves out directories.
+    /// Reads all files whose names do not begin with a dot. Leaves out directories and backups.
     pub(super) fn read(directory: &Path) -> io::Result<Self> {
         for _ in 0..MAX_ATTEMPTS {
             let version = version_of(directory);
@@ -58,7 +62,7 @@ fn read_files(directory: &Path) -> io::Result<EntryFiles> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with('.') {
+        if name.starts_with('.') || BACKUP_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
             continue;
         }
         match read_file(&entry.path()) {
@@ -131,7 +135,7 @@ mod tests {
     fn file_that_cannot_be_read_harms_only_itself() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
-        for name in ["good", ".good.swp"] {
+        for name in ["good", ".good.swp", "good~", "good.bak", "#good#"] {
             fs::write(path(name), "text").unwrap();
         }
         fs::create_dir(path("lost+found")).unwrap();

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pods_api_core::access::{Policy, UsageSource, UsageTotals};
+use pods_api_core::access::{Policy, Subject, UsageSource, UsageTotals};
 
 use super::Scrape;
 
@@ -37,7 +37,9 @@ pub(crate) fn access(scrape: &mut Scrape<'_>, policy: &Policy) -> fmt::Result {
 fn labels(source: &UsageSource) -> [(&'static str, String); 2] {
     let (rule, entry) = match source {
         UsageSource::Rule(rule) => (rule.subject.to_string(), String::new()),
-        UsageSource::Entry(account, entry) => (account.subject(), entry.name.to_string()),
+        UsageSource::Entry(account, entry) => {
+            (Subject::ServiceAccount(account.clone()).to_string(), entry.name.to_string())
+        }
         UsageSource::Others => ("none".to_owned(), String::new()),
     };
     [("rule", rule), ("entry", entry)]

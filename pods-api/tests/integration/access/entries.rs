@@ -25,6 +25,7 @@ use crate::support::access::{connect_if_asked, connected_by};
 const FIRST: &str = "7c0f6a52-0000-4000-8000-000000000001";
 const SECOND: &str = "7c0f6a52-0000-4000-8000-000000000002";
 const THIRD: &str = "7c0f6a52-0000-4000-8000-000000000003";
+const FOURTH: &str = "7c0f6a52-0000-4000-8000-000000000004";
 const SECRET: &str = "s3cr3t";
 
 /// The surroundings of a server: an API server, the cgroups of pods, and the directory of entries.
@@ -58,11 +59,7 @@ impl Node {
     }
 
     fn add_pod(&self, uid: &str, name: &str) {
-        let container =
-            json!({"name": "c", "image": "i", "env": [{"name": "A", "value": SECRET}], "args": [SECRET]});
-        let spec = json!({"nodeName": "node-1", "serviceAccountName": name, "containers": [container]});
-        let pod = json!({"metadata": {"namespace": name, "name": name, "uid": uid}, "spec": spec});
-        self.api_server.cluster().put("pods", pod);
+        self.api_server.cluster().put("pods", pod(uid, name));
     }
 
     fn accounts(&self) -> PathBuf {
@@ -112,6 +109,13 @@ impl Node {
         self.run(server, pod, &["get", "pods", "-A", "-o", "json"])
     }
 
+    /// Sends a request to the Kubernetes API from a pod, and returns the body of the answer.
+    fn http(&self, server: &Server, pod: &str, path: &str) -> String {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--unix-socket"]).arg(server.kubernetes_socket());
+        succeed(&mut within(&self.cgroup(pod), curl.arg(format!("http://node{path}"))))
+    }
+
     /// Opens a watch at the Kubernetes API in a pod, and reads the events of the two first pods.
     fn watch_over_http(&self, server: &Server, pod: &str) -> (Lines<BufReader<ChildStdout>>, ChildGuard) {
         let mut curl = Command::new("curl");
@@ -122,6 +126,13 @@ impl Node {
         assert_eq!(events.by_ref().take(2).count(), 2);
         (events, curl)
     }
+}
+
+fn pod(uid: &str, name: &str) -> serde_json::Value {
+    let container =
+        json!({"name": "c", "image": "i", "env": [{"name": "A", "value": SECRET}], "args": [SECRET]});
+    let spec = json!({"nodeName": "node-1", "serviceAccountName": name, "containers": [container]});
+    json!({"metadata": {"namespace": name, "name": name, "uid": uid}, "spec": spec})
 }
 
 /// Reads until a watch ends, and returns its status.
@@ -153,7 +164,7 @@ fn metric(server: &Server, name: &str, account: &str) -> f64 {
 }
 
 #[test]
-fn entry_binds_root_in_its_pods_and_nowhere_else() {
+fn root_in_a_pod_needs_an_entry() {
     if !has_cgroups() {
         return;
     }
@@ -166,87 +177,138 @@ fn entry_binds_root_in_its_pods_and_nowhere_else() {
     let rule =
         "serviceaccount=first/first,methods=list+get+watch+lookup+metadata,namespaces=first,profile=redacted";
     assert!(node.run(&server, FIRST, &["whoami"]).unwrap().contains(rule));
-    assert!(node.list(&server, SECOND).unwrap().contains(SECRET));
+    let denial = node.list(&server, SECOND).unwrap_err();
+    assert!(denial.contains("the service account second/second has no entry"), "{denial}");
     assert!(succeed(&mut server.client_command(&["get", "pods", "-A", "-o", "json"])).contains(SECRET));
     assert!(!server.log().contains("does not restrict"), "{}", server.log());
 
-    // A new pod may have an entry, too.
-    let early = node.list(&server, THIRD).unwrap_err();
-    assert!(early.contains("not known to this server yet, and the entries depend on it"), "{early}");
-    node.add_pod(THIRD, "third");
-    eventually("root in the new pod to be served", TIMEOUT, || node.list(&server, THIRD).ok());
-
     node.api_server.cluster().delete("pods", FIRST);
     eventually("the deletion", TIMEOUT, || {
-        (!node.list(&server, SECOND).unwrap().contains(FIRST)).then_some(())
+        (!node.list(&server, FIRST).unwrap().contains(FIRST)).then_some(())
     });
     assert!(node.run(&server, FIRST, &["whoami"]).unwrap().contains(rule), "a deleted pod counts");
+
+    fs::remove_file(node.accounts().join("first.yaml")).unwrap();
+    eventually("the removal to revoke the access", TIMEOUT, || node.list(&server, FIRST).err());
 }
 
 #[test]
-fn root_keeps_its_rights_in_a_forgotten_pod_that_still_runs_also_after_a_restart() {
-    if !has_cgroups() {
+fn new_pod_is_asked_to_retry_and_its_lookup_waits_for_it() {
+    if !has_cgroups() || !can_run(&[Need::Program("curl")]) {
         return;
     }
     let node = Node::new();
-    node.admit("first", "");
-    for pod in [FIRST, SECOND] {
-        node.cgroup(pod);
-    }
-    let mut server = node.setup().arguments(&[&node.cgroups.argument(), "--tombstone-seconds=0"]).start();
-    let assert_rights = |server: &Server| {
-        let bound = node.list(server, FIRST).unwrap();
-        assert!(bound.contains(THIRD) && !bound.contains(FIRST) && !bound.contains(SECRET), "{bound}");
-        assert!(node.list(server, SECOND).unwrap().contains(SECRET));
-    };
+    node.admit("third", "");
+    node.admit("fourth", "methods: [list]");
+    let server = node.start();
+    let early = node.list(&server, THIRD).unwrap_err();
+    assert!(early.contains("not known to this server yet"), "{early}");
+    assert_eq!(server.metric(r#"pods_api_requests_rejected_total{reason="policy"}"#), Some(0.0));
 
-    // The first pod is deleted while the server runs, and the second one while it is down.
-    node.api_server.cluster().delete("pods", FIRST);
-    node.add_pod(THIRD, "third");
-    eventually("the changes", TIMEOUT, || node.list(&server, THIRD).ok());
-    assert_rights(&server);
-    assert!(server.stop().success());
-    node.api_server.cluster().delete("pods", SECOND);
-    for _ in 0..2 {
-        server.restart();
-        eventually("the list", TIMEOUT, || node.list(&server, THIRD).ok().filter(|it| !it.contains(SECOND)));
-        assert_rights(&server);
-        assert!(server.stop().success());
-    }
+    let wait = ["lookup", "--uid", FIRST, "--wait=60s", "--output=name"];
+    let over_http = |pod| node.http(&server, pod, &format!("/lookup?uid={FIRST}&wait=60s"));
+    std::thread::scope(|scope| {
+        let admitted =
+            [scope.spawn(|| node.run(&server, THIRD, &wait).unwrap()), scope.spawn(|| over_http(THIRD))];
+        let denied = [
+            scope.spawn(|| node.run(&server, FOURTH, &wait).unwrap_err()),
+            scope.spawn(|| over_http(FOURTH)),
+        ];
+        eventually("the lookups to wait", TIMEOUT, || {
+            (server.metric(r#"pods_api_held{resource="waiting_lookups"}"#) == Some(4.0)).then_some(())
+        });
+        node.add_pod(THIRD, "third");
+        node.add_pod(FOURTH, "fourth");
+        for answer in admitted.map(|lookup| lookup.join().unwrap()) {
+            assert!(answer.contains("first"), "{answer}");
+        }
+        for answer in denied.map(|lookup| lookup.join().unwrap()) {
+            assert!(answer.contains("leaves lookup out of its methods"), "{answer}");
+        }
+    });
 }
 
 #[test]
-fn root_does_not_wait_without_credentials_and_is_bound_once_its_pod_arrives() {
-    if connect_if_asked() || !has_cgroups() || !can_run(&[Need::Program("curl")]) {
+fn process_is_looked_up_only_with_host_pid_or_on_request() {
+    if !has_cgroups() || !can_run(&[Need::Program("curl")]) {
         return;
     }
     let node = Node::new();
     node.admit("first", "");
     node.admit("third", "");
-    let mut server = node.start();
-    server.wait_for_report("pods saved to");
-    assert!(server.stop().success());
-    let [kubeconfig, moved] = ["kubeconfig", "moved"].map(|name| node.files.path().join(name));
-    fs::rename(&kubeconfig, &moved).unwrap();
-    node.add_pod(THIRD, "third");
-    server.restart();
+    let mut pod = pod(THIRD, "third");
+    pod["spec"]["hostPID"] = true.into();
+    node.api_server.cluster().put("pods", pod);
+    let server = node.start();
+    let process = ChildGuard(Command::new("sleep").arg("600").spawn().unwrap());
+    let pid = process.0.id().to_string();
+    fs::write(node.cgroup(SECOND).join("cgroup.procs"), &pid).unwrap();
 
-    let saved = eventually("the saved pods", TIMEOUT, || node.list(&server, FIRST).ok());
-    assert!(!saved.contains(SECRET), "a saved pod keeps its entry");
-    assert!(node.list(&server, THIRD).unwrap().contains(SECRET));
-    let test = "access::entries::root_does_not_wait_without_credentials_and_is_bound_once_its_pod_arrives";
-    let (socket, _child) = connected_by(test, &server, &node.cgroup(THIRD), true);
+    for (pod, is_of_node, expected) in
+        [(FIRST, false, "no hostPID"), (FIRST, true, "second"), (THIRD, false, "second")]
+    {
+        let mut lookup = vec!["lookup", "--pid", &pid, "--wait=10s"];
+        lookup.extend(is_of_node.then_some("--node-pid"));
+        let (Ok(answer) | Err(answer)) = node.run(&server, pod, &lookup);
+        assert!(answer.contains(expected), "{answer}");
+        let answer = node.http(&server, pod, &format!("/lookup?pid={pid}&node-pid={is_of_node}"));
+        assert!(answer.contains(expected), "{answer}");
+    }
+}
+
+#[test]
+fn root_needs_no_entry_at_the_kubelets_path_or_under_the_rule_for_its_user() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "");
+    let path = node.files.path().join("pods-api/pods-api.sock");
+    let setup =
+        node.setup().arguments(&[&node.cgroups.argument(), &format!("--kubelet-socket={}", path.display())]);
+    let mut server = setup.start();
+    server.wait_for_report("served by pods-api, too");
+    let at_kubelet = |pod: &str| {
+        succeed(&mut within(
+            &node.cgroup(pod),
+            binary().args(["get", "pods", "-A", "-o", "json", "--socket"]).arg(&path),
+        ))
+    };
+    assert!(at_kubelet(SECOND).contains(SECRET) && !at_kubelet(FIRST).contains(SECRET));
+    assert!(node.list(&server, SECOND).is_err());
+    assert!(server.stop().success());
+
+    let server = node.setup().arguments(&[&node.cgroups.argument(), "--allow=uid=0,methods=list"]).start();
+    assert!(node.list(&server, SECOND).unwrap().contains(SECRET));
+    assert!(!node.list(&server, FIRST).unwrap().contains(SECRET));
+}
+
+#[test]
+fn open_connection_keeps_its_entry_in_a_forgotten_pod_until_that_changes() {
+    if connect_if_asked() || !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    node.admit("first", "");
+    let server =
+        node.setup().arguments(&[&node.cgroups.argument(), "--tombstone-seconds=0", "--allow=uid=0"]).start();
+    let test = "access::entries::open_connection_keeps_its_entry_in_a_forgotten_pod_until_that_changes";
+    let (socket, _child) = connected_by(test, &server, &node.cgroup(FIRST), true);
     let mut client = RawClient::over(socket, &[]);
     let stream = client.call("/v1alpha1.Pods/WatchPods", &[], &[]);
     client.read_until(&[stream], 3, &mut HashMap::new());
-    let (mut events, _curl) = node.watch_over_http(&server, THIRD);
 
-    fs::rename(moved, kubeconfig).unwrap();
+    node.api_server.cluster().delete("pods", FIRST);
+    client.read_until(&[stream], 1, &mut HashMap::new());
+    let retry = eventually("the pod to be forgotten", TIMEOUT, || node.list(&server, FIRST).err());
+    assert!(retry.contains("not known to this server yet"), "{retry}");
+    node.admit("second", "");
+    server.wait_for_report("the entry \"second\" admits");
+    node.add_pod(THIRD, "third");
+    client.read_until(&[stream], 1, &mut HashMap::new());
+
+    node.admit("first", "enabled: false");
     assert_eq!(end_of_watch(&mut client, stream), Code::Unavailable);
-    assert!(events.next().is_none());
-    assert!(!node.list(&server, THIRD).unwrap().contains(SECRET));
-    let unknown = node.list(&server, "7c0f6a52-0000-4000-8000-000000000004").unwrap_err();
-    assert!(unknown.contains("not known to this server yet"), "{unknown}");
 }
 
 #[test]
@@ -295,12 +357,9 @@ fn watch_cannot_resume_across_a_change_of_its_entry() {
     }
     let node = Node::new();
     node.admit("first", "namespaces: [first]");
+    node.admit("second", "");
     let server = node.start();
-    let http = |pod: &str, query: &str| {
-        let mut curl = Command::new("curl");
-        curl.args(["--silent", "--unix-socket"]).arg(server.kubernetes_socket());
-        succeed(&mut within(&node.cgroup(pod), curl.arg(format!("http://node/api/v1/pods?{query}"))))
-    };
+    let http = |pod: &str, query: &str| node.http(&server, pod, &format!("/api/v1/pods?{query}"));
     let revision = || {
         let list: serde_json::Value = serde_json::from_str(&http(FIRST, "")).unwrap();
         list["metadata"]["resourceVersion"].as_str().unwrap().to_owned()
@@ -319,7 +378,7 @@ fn watch_cannot_resume_across_a_change_of_its_entry() {
 
     // No pod changes, and the agent has no connection.
     node.admit("first", "");
-    wait_for_doctor(&server, "metadata,profile=redacted");
+    wait_for_doctor(&server, "first/first,methods=list+get+watch+lookup+metadata,profile=redacted");
     assert_eq!(expired(FIRST, &before), [true; 2]);
     assert_eq!(expired(SECOND, &before), [false; 2]);
     let after = eventually("the next revision", TIMEOUT, || Some(revision()).filter(|it| *it != before));
@@ -334,7 +393,8 @@ fn invalid_entry_denies_only_its_account_and_is_named() {
     let node = Node::new();
     node.admit("first", "fields: [status.podIps]");
     node.admit("second", "");
-    let mut server = node.start();
+    // This rule would admit the agent if its entry were ignored.
+    let mut server = node.setup().arguments(&[&node.cgroups.argument(), "--allow=uid=0"]).start();
     let fault = "the entry \"first\" is invalid, and denies first/first: line 2: fields: ";
     let denial = node.list(&server, FIRST).unwrap_err();
     assert!(denial.contains(fault) && denial.contains("podIps"), "{denial}");
@@ -414,7 +474,7 @@ fn root_in_the_own_pod_and_in_a_static_pod_does_not_wait_for_the_first_list() {
     let setup = setup.manifest("web.json", &manifest(THIRD, "shop", SECRET, "1"));
     let server = in_cgroup(setup, &node.cgroup(SECOND)).listen();
 
-    let is_root = |pod: &str| node.run(&server, pod, &["whoami"]).unwrap().contains("admitted by uid=0");
+    let is_root = |pod: &str| node.run(&server, pod, &["whoami"]).unwrap().contains("admitted by node-root");
     assert!(is_root(SECOND) && !is_root(FIRST));
     eventually("the static pod", TIMEOUT, || is_root(THIRD).then_some(()));
     assert!(is_root("0123456789abcdef0123456789abcdef"), "this static pod has no manifest here");
@@ -440,11 +500,13 @@ fn root_is_served_in_a_node_that_runs_in_a_pod() {
 }
 
 #[test]
-fn check_shows_each_entry_and_warns_of_an_invalid_one() {
+fn check_shows_each_entry_and_fails_for_an_invalid_one() {
     let accounts = tempfile::tempdir().unwrap();
     fs::write(accounts.path().join("1.json"), r#"{"name": "a b", "serviceAccount": "a/a"}"#).unwrap();
     fs::write(accounts.path().join("b.yml"), "serviceAccount: b/b\nmethods: [put]").unwrap();
-    let output = succeed(binary().args(["serve", "--check", "--accounts-dir"]).arg(accounts.path()));
+    let output = binary().args(["serve", "--check", "--accounts-dir"]).arg(accounts.path()).output().unwrap();
+    assert_eq!(output.status.code(), Some(64));
+    let output = String::from_utf8(output.stdout).unwrap();
     assert!(output.contains("the entry \"a b\" admits serviceaccount=a/a,"), "{output}");
     assert!(output.contains("warning: the entry \"b\" is invalid, and denies b/b: line 2"), "{output}");
 }

@@ -77,7 +77,7 @@ fn other_user_needs_a_rule_for_its_user_or_group() {
         assert!(succeed(&mut as_other_user(&server, &program, &["get", "pods", "-A"])).contains("web"));
         // The rule does not match root.
         let refused = server.client(&["get", "pods", "-A"]);
-        assert!(stderr(&refused).contains("add the rule uid=0,profile=redacted to allow it"));
+        assert!(stderr(&refused).contains("add the rule node-root,profile=redacted to allow it"));
     }
 }
 
@@ -288,7 +288,7 @@ fn pod_cannot_avoid_its_rule_by_ending_the_process_that_connected() {
         let mut calls = CallClient::over(connection);
         let (code, message) = calls.list("v1alpha1.Pods", &[]).unwrap_err();
         assert!(
-            code == Code::PermissionDenied && message.contains("whether this caller runs in a pod"),
+            code == Code::PermissionDenied && message.contains("runs on the host or in a pod"),
             "{message}"
         );
         assert!(

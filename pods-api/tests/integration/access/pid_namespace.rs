@@ -91,6 +91,7 @@ fn caller_in_another_pid_namespace_is_unknown() {
     let server = Setup::new()
         .manifest("web.json", &manifest(POD, "shop", "s3cr3t", "1"))
         .within(&["unshare", "--pid", "--fork", "--kill-child"])
+        .argument("--allow=uid=0")
         .start();
     let me = ask(UnixStream::connect(server.socket()).unwrap());
     assert_eq!((me.known, me.pid, &*me.executable), (false, 0, ""));

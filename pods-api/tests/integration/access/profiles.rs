@@ -237,7 +237,7 @@ fn read_in_each_way(pod: &Value, options: &str) -> Readings {
     let mut readings = Readings::new();
     let mut record = |way: &str, bytes: &[u8]| readings.insert(way.to_owned(), marks_in(bytes));
     let call = |path: &str, request: &[u8]| RawClient::connect(&server.socket()).run(path, request, &[]).body;
-    let lookup = LookupRequest { key: Some(Key::PodUid(UID.into())), wait: None }.encode_to_vec();
+    let lookup = LookupRequest { key: Some(Key::PodUid(UID.into())), ..Default::default() }.encode_to_vec();
     for contract in CONTRACTS {
         let [list, get, watch] =
             ["ListPods", "GetPod", "WatchPods"].map(|name| format!("/{contract}/{name}"));

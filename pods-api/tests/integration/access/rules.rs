@@ -274,8 +274,9 @@ fn caller_without_a_matching_rule_is_rejected() {
     for _ in 0..200 {
         let (code, message) = calls.list("v1alpha1.Pods", &[]).unwrap_err();
         assert_eq!(code, Code::PermissionDenied, "and not the rate limit");
+        let subject = if uid == 0 { "node-root".to_owned() } else { format!("uid={uid}") };
         let expected = format!(
-            "no --allow rule matches this caller; add the rule uid={uid},profile=redacted to allow it"
+            "no --allow rule matches this caller; add the rule {subject},profile=redacted to allow it"
         );
         assert!(message.starts_with(&expected), "{message}");
         assert!(message.contains(&format!("(seen as: uid {uid}, ")), "{message}");

@@ -42,7 +42,7 @@ fn look_up(server: &Server, query: &str) -> Value {
 fn failure(server: &Server, query: &str, key: Key) -> String {
     let of_grpc = executor().block_on(async {
         let mut client = NodeClient::new(connect(&server.socket()).await.unwrap());
-        client.lookup(LookupRequest { key: Some(key), wait: None }).await.unwrap_err()
+        client.lookup(LookupRequest { key: Some(key), ..Default::default() }).await.unwrap_err()
     });
     let reason = of_grpc.get_details_error_info().unwrap_or_else(|| panic!("{of_grpc:?}")).reason;
     let status = look_up(server, query);
@@ -160,7 +160,7 @@ fn both_apis_have_one_rate_limit() {
     let server = serve("", &["--rate-limit-qps=1"]);
     executor().block_on(async {
         let mut client = NodeClient::new(connect(&server.socket()).await.unwrap());
-        let request = LookupRequest { key: Some(Key::PodUid(WEB.into())), wait: None };
+        let request = LookupRequest { key: Some(Key::PodUid(WEB.into())), ..Default::default() };
         while client.lookup(request.clone()).await.is_ok() {}
     });
     // The bucket had 1,000 tokens, and gets one more each second.

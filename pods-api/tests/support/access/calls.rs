@@ -78,7 +78,7 @@ impl CallClient {
     }
 
     pub(crate) fn lookup(&mut self, key: Key) -> Result<LookupResponse, CallError> {
-        let request = LookupRequest { key: Some(key), wait: None }.encode_to_vec();
+        let request = LookupRequest { key: Some(key), ..Default::default() }.encode_to_vec();
         let bytes = self.unary("/podsapi.v1.Node/Lookup", &request, &[])?;
         Ok(LookupResponse::decode(&*bytes).unwrap())
     }

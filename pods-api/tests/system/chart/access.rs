@@ -50,6 +50,10 @@ fn each_entry_is_a_file_and_no_rule() {
         access(&format!("access: {{{ENTRY}, rules: [gid=7], socketMode: '0660'}}")),
         ["gid=7", "0660"]
     );
+    assert_eq!(
+        access(&format!("access: {{{ENTRY}, rules: [node-root, 'uid=0,profile=no-env']}}")),
+        ["node-root;uid=0,profile=no-env", "0666"]
+    );
 }
 
 #[test]
@@ -75,7 +79,11 @@ fn only_the_first_entry_changes_the_pods() {
     for daemonset in &first {
         assert_eq!(daemonset.pointer(CONTAINER).unwrap()["args"][1], ACCOUNTS_FLAG);
         let volume = named(&daemonset["spec"]["template"]["spec"]["volumes"], "pods-api-accounts");
-        assert_eq!(volume["configMap"], json!({"name": "pods-api-accounts"}), "it is not optional");
+        assert_eq!(
+            volume["projected"]["sources"],
+            json!([{"configMap": {"name": "pods-api-accounts"}}]),
+            "it is not optional"
+        );
     }
 }
 
@@ -207,6 +215,7 @@ fn entry_that_could_admit_too_much_or_nobody_is_refused() {
     let entry = |fields: &str| format!("access: {{accounts: {{a: {{{fields}}}}}}}");
     for (values, reason) in [
         (format!("access: {{{ENTRY}, rules: [uid=1000]}}"), "access.socketMode=0666"),
+        (format!("access: {{{ENTRY}, rules: [uid=0, uid=01000]}}"), "access.socketMode=0666"),
         (format!("access: {{{ENTRY}}}, extraArgs: [--allow=uid=0]"), "access.socketMode=0666"),
         (
             "access: {accounts: {a: {serviceAccount: a/b}, b: {serviceAccount: a/b, enabled: false}}}"

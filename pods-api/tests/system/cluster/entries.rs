@@ -184,8 +184,9 @@ fn entries_change_without_a_restart_and_disturb_no_other_agent() {
 
     let changes = || {
         installation.set("access.accounts.first.namespaces={monitoring}");
+        installation.follow_manual("## Wait for a change", "first");
+        let pods = installation.list("first").unwrap();
         first.expect_end();
-        let pods = retry("the pods of one namespace", || installation.list("first"));
         assert!(pods.contains("\"third\"") && !pods.contains("\"shop\""), "{pods}");
 
         let mut second = second;
@@ -204,8 +205,9 @@ fn entries_change_without_a_restart_and_disturb_no_other_agent() {
 
         let second = installation.watch("second");
         installation.follow_manual("## Cut off an agent", "second");
+        installation.follow_manual("## Wait for a change", "second");
+        assert!(installation.list("second").unwrap_err().contains("has no entry"));
         second.expect_end();
-        installation.expect_denial("second", "has enabled: false");
     };
     // Each round changes the pod once, and waits until the unchanged agent has got that change.
     let mut rounds = Vec::new();
@@ -223,6 +225,23 @@ fn entries_change_without_a_restart_and_disturb_no_other_agent() {
         }
     });
     assert_eq!(installation.pid("pods-api"), server);
+}
+
+#[test]
+fn root_agent_that_is_installed_with_its_entry_never_gets_the_environment() {
+    let Some(installation) = Installation::start() else { return };
+    installation.install(&["other"], &[]);
+    installation.run("kubectl create serviceaccount -n monitoring agent");
+    let mut spec =
+        spec("agent", 0, "while true; do pods-api get pods -A --output=json 2>&1; sleep 0.2; done");
+    spec["serviceAccountName"] = "agent".into();
+    let overrides = json!({"spec": spec});
+
+    installation.run(&format!("kubectl run -n monitoring agent --image={IMAGE} --overrides='{overrides}'"));
+    installation.run("kubectl logs -n monitoring agent | grep 'serviceAccount=monitoring/agent'");
+    installation.set(&entry("agent"));
+    installation.run("kubectl logs -n monitoring agent | grep '\"shop\"'");
+    assert!(!installation.run("kubectl logs -n monitoring agent").contains(PASSWORD));
 }
 
 #[test]
@@ -274,7 +293,7 @@ fn entry_without_helm_binds_its_agent_and_locks_no_other_root_out_in_an_outage()
     let Some(mut installation) = Installation::start() else { return };
     deployed::apply(&installation.node, "--filename", "kubernetes");
     installation.start_agent("agent", 0, "app=agent");
-    assert!(retry("the list of root", || installation.list("agent")).contains(PASSWORD));
+    installation.expect_denial("agent", "monitoring/agent has no entry");
     installation.follow_manual("## Without Helm", "agent");
     deployed::apply(&installation.node, "--filename", "kubernetes");
     installation.expect_redacted_pods("agent");
@@ -284,13 +303,14 @@ fn entry_without_helm_binds_its_agent_and_locks_no_other_root_out_in_an_outage()
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "static"}, "spec": spec("static", 0, script)});
     fs::write(installation.node.path("/etc/kubernetes/manifests/static.json"), pod.to_string()).unwrap();
     installation.run(&format!("crictl logs {} | grep {PASSWORD}", installation.container("static")));
+    installation.run(&format!("{BINARY} get pods -A --output=json | grep {PASSWORD}"));
 
     // Without saved pods, the next server never receives its own pod. A killed server saves nothing more.
     let pid = installation.pid("pods-api");
     installation.run(&format!("kill -STOP {0}; rm -f /var/lib/pods-api/pods*; kill -KILL {0}", pid.trim()));
     retry("the answer for root in the server's pod", || {
         let caller = installation.in_server("whoami")?;
-        if caller.contains("admitted by uid=0") { Ok(()) } else { Err(caller) }
+        if caller.contains("admitted by node-root") { Ok(()) } else { Err(caller) }
     });
     let findings = installation.in_server("doctor").unwrap_err();
     assert!(findings.contains("source/apiserver") && findings.contains("monitoring/agent"), "{findings}");

@@ -213,14 +213,25 @@ fn wait_for_new_uid(served: &ServedNode, name: &str, old: &BTreeSet<String>) -> 
 }
 
 #[test]
-fn finished_pod_is_found_by_the_address_that_it_has_released() {
+fn former_owner_of_an_address_is_found_only_on_request() {
     let Some(served) = ServedNode::start(Options::default()) else { return };
     served.kubectl(&["run", "once", "--image", TEST_IMAGE, "--restart=Never", "--command", "--", "true"]);
     served.kubectl(&["wait", "pod/once", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=120s"]);
     served.both_show("finished", "once", &["0/1 Completed"]);
     let address = served.kubectl(&["get", "pod/once", "-o", "jsonpath={.status.podIP}"]);
     let lookup = ["lookup", address.trim(), "-o", "jsonpath={.metadata.name} {.addressReleased}"];
-    assert_eq!(succeed(served.command("pods-api").args(lookup)).trim(), "once true");
+    let refusal = served.command("pods-api").args(lookup).output().unwrap();
+    let message = String::from_utf8_lossy(&refusal.stderr);
+    assert!(!refusal.status.success() && message.contains("--former-owner"), "{refusal:?}");
+    assert_eq!(succeed(served.command("pods-api").args(lookup).arg("--former-owner")).trim(), "once true");
+
+    for (parameter, expected) in [("", r#""RELEASED""#), ("&former-owner=true", r#""addressReleased":true"#)]
+    {
+        let url = format!("http://node/lookup?ip={}{parameter}", address.trim());
+        let curl = ["--silent", "--unix-socket", "/run/pods-api/kubernetes.sock", &url];
+        let answer = succeed(served.command("curl").args(curl));
+        assert!(answer.contains(expected), "{answer}");
+    }
 }
 
 #[test]

@@ -218,6 +218,8 @@ fn start_tracer(node: &TestNode) {
     let mut image = Image::new("localhost/tracer:1", &["/tracer"]);
     image.program("/tracer".as_ref(), &programs.join("tracer")).unwrap();
     node.load_image(image).unwrap();
+    let entry = "--set=access.accounts.tracer.serviceAccount=default/tracer";
+    helm_and_wait(node, &["upgrade", "pods-api", chart::path().to_str().unwrap(), "--reuse-values", entry]);
     node.kubectl(&["apply", "--filename", example.join("daemonset.yaml").to_str().unwrap()]).unwrap();
     eventually("the tracer to start", TIMEOUT, || {
         node.kubectl(&["logs", "daemonset/tracer"]).ok().filter(|log| log.contains("WORKLOAD"))

@@ -334,7 +334,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     expect_server(release_image);
     start_agent(&node);
     start_admitted_agent(&node);
-    expect_admitted_agent(&node, "before", "no-env");
+    expect_admitted_agent(&node, "before");
 
     let chart = chart::path();
     let handover = "took over the sockets of the running server";
@@ -345,7 +345,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     expect_server(IMAGE);
     assert!(deployed::log(&node).contains(handover));
     expect_standby(&node, "ready to take over; reads as its node");
-    expect_admitted_agent(&node, "upgraded", "redacted");
+    expect_admitted_agent(&node, "upgraded");
 
     // `expect_server` has changed a field of Helm.
     run_as_printed(&node, &commands("docs/guides/upgrade.md", "## Roll back"), "--force-conflicts").unwrap();
@@ -358,7 +358,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
     expect_pods_of_chart(&node, release_image, narrow);
     expect_standby(&node, "ready to take over");
     assert_eq!(kubectl(&node, "logs agent -n kube-system"), "started\n");
-    expect_admitted_agent(&node, "returned", "no-env");
+    expect_admitted_agent(&node, "returned");
 }
 
 #[test]
@@ -405,6 +405,57 @@ fn upgrade_rolls_back_if_the_cluster_lacks_constrained_impersonation() {
 
     run_as_printed(&node, &upgrade, "--timeout=5m --set=impersonateNode=false").unwrap();
     expect_server(env!("CARGO_PKG_VERSION"));
+}
+
+#[test]
+#[ignore = "cargo xtask upgrade runs it"]
+fn io_uring_stays_through_an_upgrade_and_a_rollback_beside_the_standby_of_the_release() {
+    let Some(node) = super::start(Options::default()).filter(|_| chart::has_helm()) else { return };
+    let version = released_version();
+    deployed::load_image_of(&[&node], &released("pods-api"));
+    deployed::tag_image(&node, &version);
+    deployed::load_image(&node);
+    let expect_server = |version: &str| {
+        wait_until_ready(&node);
+        let [pod] = eventually("one server", TIMEOUT, || <[Value; 1]>::try_from(servers(&node)).ok());
+        assert_eq!(pod["spec"]["containers"][0]["image"], format!("localhost/pods-api:{version}"));
+        deployed::expect_checks(&node, &["ebpf ok: attached", "transport ok: io_uring;"]);
+    };
+
+    // The step of the changelog for users of the overlay.
+    node.kubectl(&["apply", "--kustomize", released("deploy/seccomp").to_str().unwrap()]).unwrap();
+    expect_server(&version);
+    deployed::apply(&node, "--kustomize", "kubernetes");
+    expect_server(env!("CARGO_PKG_VERSION"));
+    let manifests = deployed::path("kubernetes");
+    node.kubectl(&["delete", "--cascade=foreground", "-k", manifests.to_str().unwrap(), KUBECTL_TIMEOUT])
+        .unwrap();
+
+    let values = "--set=ioUring.enabled=true,agents.enabled=true,standby.updateStrategy=OnDelete,impersonateNode=false";
+    helm(&node, &["install", "pods-api", released("deploy/helm/pods-api").to_str().unwrap(), values]);
+    expect_server(&version);
+    let chart = chart::path();
+    let upgrade = |value: &str| {
+        let flags = ["--reset-then-reuse-values", "--force-conflicts", "--set", value];
+        helm(&node, &[&["upgrade", "pods-api", chart.to_str().unwrap()], &flags[..]].concat());
+    };
+    upgrade("access.rules={node-root}");
+    expect_server(env!("CARGO_PKG_VERSION"));
+    expect_standby(&node, &format!("version {version}; ready to take over"));
+
+    // The next server has another account, and never takes over. So both pods call the running one.
+    upgrade("impersonateNode=true,extraArgs={--kubeconfig=/missing}");
+    let pods = eventually("two servers", TIMEOUT, || <[Value; 2]>::try_from(servers(&node)).ok());
+    for pod in pods {
+        let name = pod["metadata"]["name"].as_str().unwrap();
+        eventually(&format!("doctor in {name} to get the details"), TIMEOUT, || {
+            let doctor = format!("kubectl exec -n kube-system {name} -- pods-api doctor || true");
+            run_as_printed(&node, &doctor, "").ok()?.find("the rule node-root")
+        });
+    }
+
+    helm(&node, &["rollback", "pods-api", "1", "--force-conflicts"]);
+    expect_server(&version);
 }
 
 /// Runs commands of the manual in the repository's root. Each command of Helm also gets `helm_flags`.
@@ -480,9 +531,9 @@ fn start_admitted_agent(node: &TestNode) {
     kubectl(node, &format!("wait --for=condition=Ready pod/admitted -n kube-system {KUBECTL_TIMEOUT}"));
 }
 
-/// Checks that the admitted agent sees a new pod, has this profile, and has never been denied.
+/// Checks that the admitted agent sees a new pod, has the profile `redacted`, and has never been denied.
 #[track_caller]
-fn expect_admitted_agent(node: &TestNode, pod: &str, profile: &str) {
+fn expect_admitted_agent(node: &TestNode, pod: &str) {
     kubectl(node, &format!("run {pod} -n kube-system --image={TEST_IMAGE}"));
     let log = eventually("the library to report the new pod", TIMEOUT, || {
         let log = kubectl(node, "logs admitted -n kube-system -c library");
@@ -497,8 +548,7 @@ fn expect_admitted_agent(node: &TestNode, pod: &str, profile: &str) {
 
     let curl = "curl -sS --unix-socket /run/pods-api/kubernetes.sock http://node/pods";
     let pods = kubectl(node, &format!("exec admitted -n kube-system -c calls -- {curl}"));
-    assert!(!pods.contains("\"env\""), "{pods}");
-    assert_eq!(pods.contains("\"args\""), profile == "no-env", "{pods}");
+    assert!(!pods.contains("\"env\"") && !pods.contains("\"args\""), "{pods}");
 }
 
 #[track_caller]

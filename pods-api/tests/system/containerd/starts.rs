@@ -165,7 +165,7 @@ fn ask_at(socket: &Path, key: Key) -> Result<LookupResponse, String> {
     let wait = Some(TIMEOUT.try_into().unwrap());
     node::executor().block_on(async {
         let mut client = NodeClient::new(node::connect(socket).await.unwrap());
-        let answer = client.lookup(LookupRequest { key: Some(key), wait }).await;
+        let answer = client.lookup(LookupRequest { key: Some(key), wait, ..Default::default() }).await;
         answer.map(tonic::Response::into_inner).map_err(|status| status.to_string())
     })
 }

@@ -1,11 +1,11 @@
-//! The capabilities that a server keeps after it has loaded the programs.
+//! The capabilities and the system calls that a server keeps after it has loaded the programs.
 
 use procfs::KernelVersion;
 use rustix::thread::CapabilitySet;
 
 use super::can_load;
 use crate::cgroups::Cgroups;
-use crate::harness::Setup;
+use crate::harness::{Setup, pod_manifest, succeed};
 use crate::support::capabilities::assert_keeps_only;
 
 #[test]
@@ -21,4 +21,21 @@ fn server_drops_perfmon_and_keeps_bpf_only_on_old_kernels() {
     let mut kept = CapabilitySet::SYS_PTRACE;
     kept.set(CapabilitySet::BPF, KernelVersion::current().unwrap() < KernelVersion::new(5, 19, 0));
     assert_keeps_only(&server, kept);
+}
+
+/// The numbers of the calls differ between the architectures, and the C library chooses its calls by the kernel.
+#[test]
+fn server_with_its_filter_serves_saves_and_hands_over() {
+    let state = tempfile::tempdir().unwrap();
+    let manifest = pod_manifest(&serde_json::json!({"name": "web"}));
+    let setup = Setup::new().manifest("web.json", &manifest);
+    let mut first = setup.argument(&format!("--state-dir={}", state.path().display())).start();
+    first.wait_for_report("seccomp ok: the server's own filter");
+    assert!(state.path().join("revision").exists(), "{}", first.log());
+
+    let second = first.beside(&[]);
+    second.wait_for_log("took over the sockets");
+    assert!(succeed(&mut second.client_command(&["get", "pods"])).contains("web"));
+    assert!(first.stop().success());
+    assert!(!second.log().contains("not permitted"), "{}", second.log());
 }

@@ -119,7 +119,11 @@ fn answers_that_cannot_change_do_not_wait() {
     let mut code_of = |key| {
         let wait = Some(prost_types::Duration { seconds: 60, nanos: 0 });
         client
-            .run("/podsapi.v1.Node/Lookup", &LookupRequest { key: Some(key), wait }.encode_to_vec(), &[])
+            .run(
+                "/podsapi.v1.Node/Lookup",
+                &LookupRequest { key: Some(key), wait, ..Default::default() }.encode_to_vec(),
+                &[],
+            )
             .code()
     };
     for number in 0..100 {

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use rustix::io::Errno;
 use rustix::net::SocketFlags;
 
+use super::SocketRole;
 use super::driver::Driver;
 use super::state::ReactorState;
 
@@ -50,9 +51,17 @@ pub(super) struct ClientAcceptor {
     warned_at: Option<Instant>,
 }
 
+/// A connection that no worker has opened yet.
+#[derive(Debug)]
+pub(super) struct AcceptedClient {
+    pub(super) socket: OwnedFd,
+    pub(super) role: SocketRole,
+}
+
 #[derive(Debug)]
 struct ListeningSocket {
     socket: Arc<OwnedFd>,
+    role: SocketRole,
     /// Whether another socket has replaced this one, which then is only kept for the clients that already
     /// wait.
     is_replaced: bool,
@@ -85,13 +94,17 @@ impl ClientAcceptor {
     }
 
     /// Accepts at these sockets from now on. Also accepts the clients that already wait at the replaced ones.
-    pub(super) fn replace_sockets(&mut self, sockets: Vec<Arc<OwnedFd>>, driver: &mut impl Driver) {
+    pub(super) fn replace_sockets(
+        &mut self,
+        sockets: Vec<(Arc<OwnedFd>, SocketRole)>,
+        driver: &mut impl Driver,
+    ) {
         for old in &mut self.sockets {
-            old.is_replaced = !sockets.iter().any(|socket| Arc::ptr_eq(&old.socket, socket));
+            old.is_replaced = !sockets.iter().any(|(socket, _)| Arc::ptr_eq(&old.socket, socket));
         }
-        for socket in sockets {
+        for (socket, role) in sockets {
             if !self.sockets.iter().any(|old| Arc::ptr_eq(&old.socket, &socket)) {
-                self.sockets.push_back(ListeningSocket { socket, is_replaced: false });
+                self.sockets.push_back(ListeningSocket { socket, role, is_replaced: false });
             }
         }
         self.start(driver);
@@ -114,7 +127,7 @@ impl ClientAcceptor {
     }
 
     /// Accepts a client, if one waits and accepting is not paused.
-    pub(super) fn accept(&mut self, now: Instant, driver: &mut impl Driver) -> Option<OwnedFd> {
+    pub(super) fn accept(&mut self, now: Instant, driver: &mut impl Driver) -> Option<AcceptedClient> {
         if self.stays_paused(now) || !self.has_clients {
             return None;
         }
@@ -134,9 +147,10 @@ impl ClientAcceptor {
     }
 
     /// Tries the listening sockets in turn, and returns the first client. Pauses if accepting fails.
-    fn try_sockets(&mut self, now: Instant) -> Option<OwnedFd> {
+    fn try_sockets(&mut self, now: Instant) -> Option<AcceptedClient> {
         for _ in 0..self.sockets.len() {
             let listening = self.sockets.pop_front()?;
+            let role = listening.role;
             // `splice` has no flag that keeps a socket from blocking.
             let accepted =
                 rustix::net::accept_with(&listening.socket, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK);
@@ -154,9 +168,9 @@ impl ClientAcceptor {
                     self.pause(cause, now);
                     return None;
                 }
-                Ok(client) => {
+                Ok(socket) => {
                     self.resume();
-                    return Some(client);
+                    return Some(AcceptedClient { socket, role });
                 }
             }
         }

@@ -38,7 +38,7 @@ pub use budget::{CallerId, WorkBudget};
 pub use counters::{CloseReason, DriverKind, ReactorStatus, TransportCounters, WorkerCounter, WorkerStatus};
 pub use listener::{BindError, Listener, ListenerConfig, OtherServer, Rebound, SocketGroup, SocketOwner};
 pub use probe::{REGISTER_OPCODES, RingError, has_seccomp_filter};
-pub use protocol::{Accept, Outgoing, Protocol};
+pub use protocol::{Accept, Outgoing, Protocol, SocketRole};
 pub use reactor::{Reactor, ReactorConfig, ReactorMonitor, ShutdownOutcome, TransportMode};
 pub use resources::ReactorResources;
 pub use send_buffers::MAX_UNREAD_SOCKETS;

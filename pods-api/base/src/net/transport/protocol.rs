@@ -118,6 +118,15 @@ pub trait Protocol {
     fn is_done(&self) -> bool;
 }
 
+/// The listening socket at which a client has connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SocketRole {
+    /// That of the [`Listener`](super::Listener).
+    Main,
+    /// That of [`Reactor::set_second_socket`](super::Reactor::set_second_socket).
+    Second,
+}
+
 /// Creates the [`Protocol`] of each accepted connection. All workers share it.
 pub trait Accept: Send + Sync + 'static {
     /// The state machine of one connection.
@@ -126,5 +135,11 @@ pub trait Accept: Send + Sync + 'static {
     /// Starts a connection. `socket` is only for reading the credentials of the peer. Any thread can use
     /// `waker` to make the worker call [`Protocol::wake`]. Waking costs a system call only while the worker
     /// sleeps.
-    fn accept(self: &Arc<Self>, socket: BorrowedFd<'_>, waker: &Waker, now: Instant) -> Self::Protocol;
+    fn accept(
+        self: &Arc<Self>,
+        socket: BorrowedFd<'_>,
+        role: SocketRole,
+        waker: &Waker,
+        now: Instant,
+    ) -> Self::Protocol;
 }

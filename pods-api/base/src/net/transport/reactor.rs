@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::{Receiver, RecvTimeoutError, bounded};
 
 use super::Accept;
+use super::SocketRole;
 use super::counters::ReactorStatus;
 use super::listener::{BindError, Listener, Rebound};
 use super::resources::ReactorResources;
@@ -192,16 +193,6 @@ impl Reactor {
         self.state.request_recheck();
     }
 
-    /// Returns a call with which another thread can do the same as [`Reactor::recheck_connections`].
-    pub fn connection_rechecker(&self) -> impl Fn() + Send + Sync + use<> {
-        let state = Arc::downgrade(&self.state);
-        move || {
-            if let Some(state) = state.upgrade() {
-                state.request_recheck();
-            }
-        }
-    }
-
     /// Drops the listener, and asks every connection to finish. Returns when no worker accepts connections
     /// any more, or at `deadline`. Clients that wait at a socket stay there, for another process that has it.
     pub fn stop_accepting(&self, deadline: Instant) {
@@ -292,8 +283,10 @@ impl Reactor {
 }
 
 impl ListeningSockets {
-    fn all(&self) -> Vec<Arc<OwnedFd>> {
-        self.listener.iter().map(Listener::socket).chain(self.second.clone()).collect()
+    fn all(&self) -> Vec<(Arc<OwnedFd>, SocketRole)> {
+        let main = self.listener.as_ref().map(|listener| (listener.socket(), SocketRole::Main));
+        let second = self.second.clone().map(|socket| (socket, SocketRole::Second));
+        main.into_iter().chain(second).collect()
     }
 }
 

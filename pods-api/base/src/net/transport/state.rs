@@ -9,12 +9,17 @@ use crossbeam::queue::ArrayQueue;
 use crossbeam::utils::CachePadded;
 use rustix::io::Errno;
 
+use super::SocketRole;
+use super::accept::AcceptedClient;
 use super::counters::{DriverKind, ReactorStatus, SharedCounters, WorkerStatus};
 use super::notifier::WorkerNotifier;
 use super::page_send::CopyReason;
 use super::probe::RingError;
 use super::reactor::ReactorConfig;
 use crate::util::lock;
+
+/// The sockets at which clients connect.
+pub(super) type ListeningSockets = Vec<(Arc<OwnedFd>, SocketRole)>;
 
 /// The phase of the reactor.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +50,7 @@ pub(super) struct ReactorState {
     /// clears it.
     has_released: AtomicBool,
     /// New listening sockets, from the owner to the accepting worker. Locked only to move them.
-    listening: Mutex<Option<Vec<Arc<OwnedFd>>>>,
+    listening: Mutex<Option<ListeningSockets>>,
 }
 
 /// The part of the state that belongs to one worker.
@@ -55,7 +60,7 @@ pub(super) struct WorkerState {
     /// Accepted sockets, from the accepting worker. They already count in `open`. The queue has space for as
     /// many connections as the server may have. If it is full nevertheless, the accepting worker closes the
     /// socket.
-    inbox: ArrayQueue<OwnedFd>,
+    inbox: ArrayQueue<AcceptedClient>,
     /// The number of connections of the worker. The accepting worker increases it, and the worker itself
     /// decreases it.
     open: CachePadded<AtomicUsize>,
@@ -117,9 +122,9 @@ impl ReactorState {
     }
 
     /// Gives an accepted socket to another worker.
-    pub(super) fn give_connection(&self, worker: usize, socket: OwnedFd) {
+    pub(super) fn give_connection(&self, worker: usize, client: AcceptedClient) {
         let state = &self.workers[worker];
-        if state.inbox.push(socket).is_err() {
+        if state.inbox.push(client).is_err() {
             self.workers[0].counters.refused.add(1);
             self.count_closed(worker);
             return;
@@ -127,7 +132,7 @@ impl ReactorState {
         state.notifier.notify();
     }
 
-    pub(super) fn take_connection(&self, worker: usize) -> Option<OwnedFd> {
+    pub(super) fn take_connection(&self, worker: usize) -> Option<AcceptedClient> {
         self.workers[worker].inbox.pop()
     }
 
@@ -146,12 +151,12 @@ impl ReactorState {
     }
 
     /// Gives the accepting worker new listening sockets, which replace the old ones.
-    pub(super) fn give_listening(&self, sockets: Vec<Arc<OwnedFd>>) {
+    pub(super) fn give_listening(&self, sockets: ListeningSockets) {
         *lock(&self.listening) = Some(sockets);
         self.workers[0].notifier.notify();
     }
 
-    pub(super) fn take_listening(&self) -> Option<Vec<Arc<OwnedFd>>> {
+    pub(super) fn take_listening(&self) -> Option<ListeningSockets> {
         lock(&self.listening).take()
     }
 

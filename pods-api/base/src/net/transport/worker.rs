@@ -4,14 +4,14 @@
 //! limited amount of work for each caller. So a connection that becomes ready is served soon, whatever other
 //! clients do.
 
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 
-use super::accept::ClientAcceptor;
+use super::accept::{AcceptedClient, ClientAcceptor};
 use super::counters::{CloseReason, SharedCounters};
 use super::driver::{Driver, OrphanedConnection, RECEIVE_BYTES, Slot};
 use super::epoll::EpollDriver;
@@ -187,34 +187,34 @@ impl<A: Accept> Worker<A> {
     /// Accepts one client, and opens one connection. Opening takes longer than most calls, because the server
     /// reads in /proc who the peer is. So a round opens no more than one.
     fn accept_client(&mut self, driver: &mut impl Driver) {
-        if let Some(socket) = self.accept_and_distribute(driver) {
-            self.open(socket, driver);
-        } else if let Some(socket) = self.state.take_connection(self.index) {
-            self.open(socket, driver);
+        if let Some(client) = self.accept_and_distribute(driver) {
+            self.open(client, driver);
+        } else if let Some(client) = self.state.take_connection(self.index) {
+            self.open(client, driver);
         }
     }
 
-    /// Accepts one client, if this is the accepting worker, and chooses a worker for it. Returns its socket
+    /// Accepts one client, if this is the accepting worker, and chooses a worker for it. Returns the client
     /// only if this worker was chosen.
-    fn accept_and_distribute(&mut self, driver: &mut impl Driver) -> Option<OwnedFd> {
+    fn accept_and_distribute(&mut self, driver: &mut impl Driver) -> Option<AcceptedClient> {
         let acceptor = self.acceptor.as_mut()?;
         if self.table.has_clients {
             self.table.has_clients = false;
             acceptor.has_clients = true;
         }
 
-        let socket = acceptor.accept(self.table.now, driver)?;
+        let client = acceptor.accept(self.table.now, driver)?;
         // If there are too many connections, dropping the socket refuses the client.
         let worker = acceptor.choose_worker()?;
         if worker == self.index {
-            return Some(socket);
+            return Some(client);
         }
-        self.state.give_connection(worker, socket);
+        self.state.give_connection(worker, client);
         None
     }
 
     /// Starts to serve a socket. It already counts as a connection of this worker.
-    fn open(&mut self, socket: OwnedFd, driver: &mut impl Driver) {
+    fn open(&mut self, AcceptedClient { socket, role }: AcceptedClient, driver: &mut impl Driver) {
         if matches!(self.state.phase.load(), ReactorPhase::Closing) {
             self.state.count_closed(self.index);
             return;
@@ -224,7 +224,7 @@ impl<A: Accept> Worker<A> {
         if let Err(error) = rustix::net::sockopt::set_socket_send_buffer_size(&socket, send_buffer) {
             tracing::debug!(%error, "could not set the send buffer of a connection");
         }
-        let mut protocol = self.accept.accept(socket.as_fd(), &self.waker, self.table.now);
+        let mut protocol = self.accept.accept(socket.as_fd(), role, &self.waker, self.table.now);
         if self.is_draining {
             protocol.shutdown(self.table.now);
         }

@@ -20,6 +20,7 @@ use self::keys::LineKeys;
 use self::names::PodNames;
 use super::ServerAddress;
 use super::error::ClientError;
+use super::lookup_key::KeyParameters;
 use super::output::print_note;
 
 /// Keys are searched in this much of a line. The rest of a longer line is copied without being held in
@@ -53,13 +54,15 @@ pub struct Annotate {
     #[arg(long, value_name = "N")]
     cgroup_id_column: Option<NonZeroUsize>,
     #[command(flatten)]
+    parameters: KeyParameters,
+    #[command(flatten)]
     target: ServerAddress,
 }
 
 impl Annotate {
     /// Runs the command until its input ends.
     pub(super) async fn run(&self) -> Result<(), ClientError> {
-        let names = PodNames::start(&self.target).await?;
+        let names = PodNames::start(&self.target, self.parameters).await?;
         let columns = Columns::new(self.pid_column, self.cgroup_id_column);
         annotate(io::stdin().lock(), io::stdout().lock(), columns, names).await
     }

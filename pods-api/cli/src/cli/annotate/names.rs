@@ -15,6 +15,7 @@ use super::misses::Misses;
 use crate::cli::ServerAddress;
 use crate::cli::connect::{connect_to_pods_api, wait_until_ready};
 use crate::cli::error::ClientError;
+use crate::cli::lookup_key::KeyParameters;
 use crate::cli::output::print_note;
 use crate::cli::pods::{note_hidden_namespaces, own_grant};
 
@@ -46,6 +47,9 @@ pub(super) struct PodNames {
     /// `None` if it lacks the method `lookup`.
     client: Option<Client>,
     grant: Grant,
+    parameters: KeyParameters,
+    /// Whether the server has said that the PIDs of this pod are not those of the node.
+    has_other_pids: bool,
     answers: HashMap<LineKey, Option<Found>>,
     answers_expire: Instant,
     misses: Misses,
@@ -57,7 +61,10 @@ pub(super) struct PodNames {
 
 impl PodNames {
     /// Connects, and waits until the caches are filled.
-    pub(super) async fn start(address: &ServerAddress) -> Result<Self, ClientError> {
+    pub(super) async fn start(
+        address: &ServerAddress,
+        parameters: KeyParameters,
+    ) -> Result<Self, ClientError> {
         let channel = connect_to_pods_api(address).await?;
         wait_until_ready(&channel).await?;
         let grant = own_grant(channel).await?;
@@ -86,7 +93,7 @@ impl PodNames {
             // Without the stream of containers, the statuses of pods and lookups still find them.
             let _ = containers.wait_for_sync(LOOKUP_TIME).await;
         }
-        Ok(Self { grant, ..Self::new(pods, containers, client) })
+        Ok(Self { grant, parameters, ..Self::new(pods, containers, client) })
     }
 
     pub(super) fn new(
@@ -96,6 +103,8 @@ impl PodNames {
     ) -> Self {
         Self {
             grant: Grant::of_everything(""),
+            parameters: KeyParameters::default(),
+            has_other_pids: false,
             pods,
             containers,
             client,
@@ -151,7 +160,10 @@ impl PodNames {
                 pods.by_uid(uid).map(Found::from)
             }
             (LineKey::CutLink(name), Some(pods), _) => return pods.by_log_path(name).map(Found::from),
-            (LineKey::Ip(ip), Some(pods), _) => pods.by_ip(*ip).map(Found::from),
+            (LineKey::Ip(ip), Some(pods), _) => {
+                let is_wanted = |found: &Match| self.parameters.former_owner || !found.is_address_released;
+                pods.by_ip(*ip).filter(is_wanted).map(Found::from)
+            }
             (LineKey::ContainerId(id), Some(pods), containers) => {
                 let streamed = containers.as_ref().and_then(|containers| containers.by_id(id));
                 streamed.map(Found::from).or_else(|| pods.by_container_id(id).map(Found::from))
@@ -209,12 +221,22 @@ impl PodNames {
             LineKey::PodCgroup(uid) | LineKey::Uid(uid) | LineKey::RequestId(uid) => Key::Uid(uid),
             LineKey::ContainerId(id) => Key::ContainerId(id),
             LineKey::CgroupId(id) => Key::CgroupId(*id),
+            LineKey::Pid(_) if self.has_other_pids => return None,
+            LineKey::Pid(pid) if self.parameters.node_pid => Key::NodePid(*pid),
             LineKey::Pid(pid) => Key::Pid(*pid),
+            LineKey::Ip(ip) if self.parameters.former_owner => Key::IpOrFormerOwner(*ip),
             LineKey::Ip(ip) => Key::Ip(*ip),
         };
         let client = self.client.as_ref().filter(|_| self.retry.is_none_or(|retry| retry <= now))?;
         let answer = match timeout(LOOKUP_TIME, client.lookup(request, Duration::ZERO)).await {
             Ok(Ok(answer)) => answer.map(Found::from),
+            Ok(Err(pods_api_client::Error::Call(status)))
+                if matches!(request, Key::Pid(1..)) && status.code() == tonic::Code::InvalidArgument =>
+            {
+                self.has_other_pids = true;
+                let _ = print_note(&format!("PIDs get no pods: {}", status.message()));
+                None
+            }
             // The key is at fault, for example an IP of several pods.
             Ok(Err(pods_api_client::Error::Call(status))) if is_about_key(status.code()) => None,
             Ok(Err(error)) => return self.note_failure(&error, now.elapsed()),

@@ -18,8 +18,13 @@ use super::pods::PodsResponse;
 use super::status::Status;
 use crate::service::{FoundPod, LookupKey, PodReader, Refusal};
 
-/// Reads the key of a request.
-pub(super) fn key_of(key: Option<Key>) -> Result<LookupKey, Status> {
+/// Reads the key of a request, and how long the call may wait.
+pub(super) fn parse(request: LookupRequest) -> Result<(LookupKey, Duration), Status> {
+    let LookupRequest { key, wait, former_owner, node_pid } = request;
+    Ok((key_of(key)?.with_parameters(former_owner, node_pid), wait_of(wait)?))
+}
+
+fn key_of(key: Option<Key>) -> Result<LookupKey, Status> {
     let Some(key) = key else {
         return Err(Status::invalid_argument(
             "no key is set; set one of pod_uid, name, container_id, pid, cgroup_path, cgroup_id, pod_ip",
@@ -42,8 +47,7 @@ pub(super) fn failure(refusal: Refusal) -> Status {
     Status { reason: refusal.lookup_reason(), ..refusal.into() }
 }
 
-/// Reads how long the call may wait.
-pub(super) fn wait_of(wait: Option<prost_types::Duration>) -> Result<Duration, Status> {
+fn wait_of(wait: Option<prost_types::Duration>) -> Result<Duration, Status> {
     let Some(wait) = wait else { return Ok(Duration::ZERO) };
     Duration::try_from(wait).map_err(|_| Status::invalid_argument("wait is negative or malformed"))
 }
@@ -57,9 +61,7 @@ pub(super) fn answer_at_once(
     message: &[u8],
     budget: &mut WorkBudget,
 ) -> Option<Result<PodsResponse, Status>> {
-    let LookupRequest { key, wait } = LookupRequest::decode(message).ok()?;
-    let key = key_of(key).ok()?;
-    wait_of(wait).ok()?;
+    let (key, _) = parse(LookupRequest::decode(message).ok()?).ok()?;
 
     // The search can look at every pod.
     budget.spend(WorkBudget::ROUND);

@@ -51,19 +51,16 @@ impl NodeService {
         // The call waits for its turn first, because parsing a field mask takes time and memory.
         caller.share.take_turn().await;
 
+        let (metadata, _, request) = request.into_parts();
+        let (key, wait) = lookup::parse(request)?;
+        let wait = self.unless_ending(self.lookups.wait_for_caller(&self.service, caller, wait)).await?;
+
         let reader = self.service.reader(caller)?;
-        let metadata = Metadata::of_tower(request.metadata().as_ref());
+        let metadata = Metadata::of_tower(metadata.as_ref());
         let fields = metadata.fields(reader, &mut LastMask::default())?;
         metadata.refuse_selectors()?;
-        let LookupRequest { key, wait } = request.into_inner();
-        let key = lookup::key_of(key)?;
-        let wait = lookup::wait_of(wait)?;
 
-        let found = tokio::select! {
-            biased;
-            found = self.lookups.find(reader, &key, &fields, wait) => found,
-            () = self.ending.cancelled() => Err(Refusal::ShuttingDown),
-        };
+        let found = self.unless_ending(self.lookups.find(reader, &key, &fields, wait)).await;
         let found = found.map_err(lookup::failure)?;
 
         // The pod counts in the caller's share until the connection has taken the answer.
@@ -73,6 +70,17 @@ impl NodeService {
         let mut response = tonic::Response::new(lookup::response(found));
         response.extensions_mut().insert(CountedAnswer::new(counted));
         Ok(response)
+    }
+
+    async fn unless_ending<T>(
+        &self,
+        waiting: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        tokio::select! {
+            biased;
+            outcome = waiting => outcome,
+            () = self.ending.cancelled() => Err(Refusal::ShuttingDown),
+        }
     }
 
     /// Answers WhoAmI. What the server does not know about the caller stays empty.
@@ -224,7 +232,8 @@ mod tests {
     fn lookup_returns_the_requested_fields() {
         let node = Node::default();
         let mut client = node.connect(0);
-        let request = LookupRequest { key: Some(Key::PodUid("u0".into())), wait: None }.encode_to_vec();
+        let request =
+            LookupRequest { key: Some(Key::PodUid("u0".into())), ..Default::default() }.encode_to_vec();
         let mut look_up = |stream, metadata| {
             client.send(&[begin(stream, LOOKUP, &[metadata]), end(stream, &request)].concat());
             node.run_services();
@@ -254,7 +263,7 @@ mod tests {
     fn worker_answers_lookups_of_known_pods() {
         let node = Node::default();
         let mut client = node.connect(0);
-        let request = |key| LookupRequest { key: Some(key), wait: None }.encode_to_vec();
+        let request = |key| LookupRequest { key: Some(key), ..Default::default() }.encode_to_vec();
         client.call(1, LOOKUP, &request(Key::PodUid("u0".into())));
         assert_eq!((client.answer(1).status().0, client.answer(1).messages()), ("0", 1));
         client.call(3, LOOKUP, &request(Key::PodUid("other".into())));

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use pods_api_base::net::http2::RequestHead;
-use pods_api_base::net::transport::Accept;
+use pods_api_base::net::transport::{Accept, SocketRole};
 use pods_api_proto::podsapi::v1::node_server::NodeServer;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
@@ -91,7 +91,15 @@ impl GrpcServer {
 impl Accept for GrpcServer {
     type Protocol = GrpcConnection;
 
-    fn accept(self: &Arc<Self>, socket: BorrowedFd<'_>, waker: &Waker, now: Instant) -> GrpcConnection {
-        self.connect(self.service.caller_of(socket), waker, now)
+    fn accept(
+        self: &Arc<Self>,
+        socket: BorrowedFd<'_>,
+        role: SocketRole,
+        waker: &Waker,
+        now: Instant,
+    ) -> GrpcConnection {
+        let mut caller = self.service.caller_of(socket);
+        caller.peer.is_at_kubelet_path = role == SocketRole::Second;
+        self.connect(caller, waker, now)
     }
 }

@@ -100,7 +100,8 @@ impl From<Refusal> for Status {
             Refusal::UnknownPod(_) | Refusal::Ambiguous(_) => Code::FailedPrecondition,
             Refusal::Forbidden(_) => Code::PermissionDenied,
             Refusal::RateLimited(_) | Refusal::Exhausted(_) => Code::ResourceExhausted,
-            Refusal::NotFound(_) | Refusal::OfHost(_) => Code::NotFound,
+            Refusal::NotFound(_) | Refusal::OfHost(_) | Refusal::Released(_) => Code::NotFound,
+            Refusal::OtherPidNamespace => Code::InvalidArgument,
             Refusal::ShuttingDown => Code::Unavailable,
         };
         Self { retry_after: refusal.retry_after(), ..Self::new(code, refusal.to_string()) }

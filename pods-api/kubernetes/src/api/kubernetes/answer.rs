@@ -327,7 +327,8 @@ impl From<Refusal> for KubernetesStatus {
             | Refusal::RateLimited(_)
             | Refusal::Exhausted(_) => Self::too_many_requests(message, retry_after),
             Refusal::Forbidden(_) => Self::forbidden(message),
-            Refusal::NotFound(_) | Refusal::OfHost(_) => Self::not_found(message),
+            Refusal::NotFound(_) | Refusal::OfHost(_) | Refusal::Released(_) => Self::not_found(message),
+            Refusal::OtherPidNamespace => Self::bad_request(message),
             Refusal::Ambiguous(_) => Self::conflict(message),
             Refusal::Expired(_) => Self::expired(message),
             Refusal::ShuttingDown => Self::unavailable(message),

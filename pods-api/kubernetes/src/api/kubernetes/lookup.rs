@@ -8,7 +8,7 @@ use http::Response;
 use pods_api_base::util::lock;
 use pods_api_base::wire::Mask;
 use pods_api_core::pod::{ContainerId, Record};
-use pods_api_core::service::{Caller, FoundPod, Lookups, PodReader, Refusal, VisibleFields};
+use pods_api_core::service::{Caller, FoundPod, Lookups, Refusal};
 use serde::Serialize;
 
 use super::answer::{KubernetesApi, RETRY_SOON, json_response};
@@ -51,12 +51,23 @@ impl KubernetesApi {
         query: &LookupQuery,
         mirrors: Option<&Arc<Mirrors>>,
     ) -> Result<Response<Body>, KubernetesStatus> {
+        let mut wait = query.wait;
+        if self.service.awaits_pod(caller) {
+            let arrival =
+                self.unless_stopping(self.waiting_lookups().wait_for_caller(&self.service, caller, wait));
+            wait = Box::pin(arrival).await.map_err(failure)?;
+        }
+
         let reader = self.service.reader(caller)?;
         let fields = reader.fields(&self.lookups.mask(&query.fields)?);
         let found = match reader.answer_at_once(&query.key, &fields) {
             Some(answer) => answer,
             // In a box, so that other requests do not need the memory of this future.
-            None => Box::pin(self.find(caller, reader, query, &fields)).await,
+            None => {
+                caller.share.take_turn().await;
+                Box::pin(self.unless_stopping(self.waiting_lookups().find(reader, &query.key, &fields, wait)))
+                    .await
+            }
         };
         let found = found.map_err(failure)?;
 
@@ -66,20 +77,19 @@ impl KubernetesApi {
         Ok(json_response(answer(&pod, &found).into()))
     }
 
+    fn waiting_lookups(&self) -> &Lookups {
+        self.lookups.waiting.get_or_init(|| Lookups::new(&self.service))
+    }
+
     /// Continues a lookup that has to read `/proc` or to wait. If the client closes its connection, hyper
     /// drops this future.
-    async fn find(
+    async fn unless_stopping<T>(
         &self,
-        caller: &Caller,
-        reader: PodReader<'_>,
-        query: &LookupQuery,
-        fields: &VisibleFields,
-    ) -> Result<FoundPod, Refusal> {
-        let lookups = self.lookups.waiting.get_or_init(|| Lookups::new(&self.service));
-        caller.share.take_turn().await;
+        waiting: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
         tokio::select! {
             biased;
-            found = lookups.find(reader, &query.key, fields, query.wait) => found,
+            outcome = waiting => outcome,
             () = self.notifier.closed() => Err(Refusal::ShuttingDown),
         }
     }

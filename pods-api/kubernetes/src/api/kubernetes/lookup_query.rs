@@ -17,7 +17,11 @@ use super::status::KubernetesStatus;
 const KEYS: [&str; 7] = ["pid", "ip", "container", "cgroup", "cgroup-id", "uid", "name"];
 
 /// The other parameters.
-const OPTIONS: [&str; 3] = ["namespace", "wait", "fields"];
+const OPTIONS: [&str; 5] = ["namespace", "wait", "fields", "former-owner", "node-pid"];
+
+/// The parameters that belong to one key, each with that key.
+const OPTIONS_OF_KEYS: [(&str, &str); 3] =
+    [("namespace", "name"), ("former-owner", "ip"), ("node-pid", "pid")];
 
 /// A lookup that a client asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,13 +59,22 @@ impl LookupQuery {
         if let Some((other, _)) = keys.next() {
             return Err(format!("both {name} and {other} are given; a lookup has one key"));
         }
-        let namespace = option("namespace");
-        if namespace.is_some() && name != "name" {
-            return Err(format!("namespace is only for a lookup by name; remove it from one by {name}"));
+        for (parameter, wanted) in OPTIONS_OF_KEYS {
+            if option(parameter).is_some() && name != wanted {
+                return Err(format!(
+                    "{parameter} is only for a lookup by {wanted}; remove it from one by {name}"
+                ));
+            }
         }
+        let is_set = |parameter| match option(parameter) {
+            None | Some("false") => Ok(false),
+            Some("true") => Ok(true),
+            Some(other) => Err(format!("{parameter} is {other:?}; give true or false")),
+        };
 
+        let key = key(name, value, option("namespace")).map_err(|problem| format!("{name} {problem}"))?;
         Ok(Self {
-            key: key(name, value, namespace).map_err(|problem| format!("{name} {problem}"))?,
+            key: key.with_parameters(is_set("former-owner")?, is_set("node-pid")?),
             wait: option("wait").map_or(Ok(Duration::ZERO), wait)?,
             fields: option("fields").unwrap_or_default().to_owned(),
         })
@@ -117,6 +130,9 @@ mod tests {
         for (query, key) in [
             ("pid=6120", LookupKey::Process(Pid::new(6120).unwrap())),
             ("ip=::ffff:10.0.0.7", LookupKey::Ip([10, 0, 0, 7].into())),
+            ("ip=10.0.0.7&former-owner=true", LookupKey::IpOrFormerOwner([10, 0, 0, 7].into())),
+            ("ip=10.0.0.7&former-owner=false", LookupKey::Ip([10, 0, 0, 7].into())),
+            ("node-pid=true&pid=6120", LookupKey::NodeProcess(Pid::new(6120).unwrap())),
             ("container=containerd%3A%2F%2Fabc", LookupKey::Container("abc".into())),
             ("cgroup=0::/kubepods/pod1", LookupKey::CgroupPath("0::/kubepods/pod1".into())),
             ("cgroup-id=7&", LookupKey::Cgroup(CgroupId(7))),
@@ -163,6 +179,8 @@ mod tests {
             ("name=shop/", "name is empty"),
             ("name=shop/web&namespace=bank", r#"is not in the namespace "bank""#),
             ("pid=1&namespace=shop", "namespace is only for a lookup by name"),
+            ("pid=1&former-owner=true", "former-owner is only for a lookup by ip"),
+            ("pid=1&node-pid", "node-pid is \"\"; give true or false"),
             (&format!("cgroup={}", "a".repeat(5000)), "cgroup is too long"),
         ] {
             let status = parse(query).unwrap_err();

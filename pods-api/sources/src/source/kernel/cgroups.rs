@@ -13,7 +13,7 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use pods_api_base::util::supported_node;
 use pods_api_core::cgroup::path::{CgroupRoot, PodPath, UidText};
-use pods_api_core::pod::{CgroupId, ContainerId, PodUid};
+use pods_api_core::pod::{CgroupId, ContainerId};
 
 /// The maximum number of cgroups that the runtime created for pods and containers. Above the limit, new ones
 /// are ignored.
@@ -97,19 +97,11 @@ pub struct PodCgroups {
     by_id: OrdMap<CgroupId, Arc<PodCgroup>>,
     /// The cgroups that the runtime created for containers and sandboxes.
     by_container: OrdSet<(ContainerId, CgroupId)>,
-    /// The pods for which a cgroup of the runtime exists, as their UIDs are written in the paths.
-    pods: OrdSet<Arc<str>>,
 }
 
 impl PodCgroups {
     pub(super) fn get(&self, id: CgroupId) -> Option<&Arc<PodCgroup>> {
         self.by_id.get(&id)
-    }
-
-    /// Whether a pod has a cgroup that was not removed.
-    pub(super) fn has_pod(&self, uid: &PodUid) -> bool {
-        // The systemd driver writes `_` for `-`.
-        self.pods.contains(uid.as_str()) || self.pods.contains(&*uid.as_str().replace('-', "_"))
     }
 
     /// Returns the cgroups of containers and sandboxes whose ID begins with `prefix`, sorted by ID.
@@ -215,7 +207,6 @@ impl CgroupTable {
         if let Some(container) = cgroup.own_container() {
             self.cgroups.by_container.insert((container.clone(), id));
         }
-        self.index_pod(&cgroup.pod);
         self.cgroups.by_id.insert(id, Arc::new(cgroup));
         true
     }
@@ -252,7 +243,6 @@ impl CgroupTable {
         share.released.insert((now, id));
         self.existing[usize::from(before.is_of_runtime)] -= 1;
         self.released.insert((now, id));
-        self.index_pod(&before.pod);
 
         self.edit(id, |cgroup| {
             cgroup.released = Some(now);
@@ -301,17 +291,6 @@ impl CgroupTable {
         if let Some(container) = cgroup.own_container() {
             self.cgroups.by_container.remove(&(container.clone(), id));
         }
-        self.index_pod(&cgroup.pod);
-    }
-
-    /// Brings [`PodCgroups::pods`] up to date after a change of a pod's share.
-    fn index_pod(&mut self, pod: &Arc<str>) {
-        let has_cgroup = self.shares.get(&(pod.clone(), true)).is_some_and(|share| share.existing > 0);
-        match (has_cgroup, self.cgroups.pods.contains(pod)) {
-            (true, false) => self.cgroups.pods.insert(pod.clone()),
-            (false, true) => self.cgroups.pods.remove(pod),
-            _ => return,
-        };
     }
 }
 
@@ -343,21 +322,6 @@ mod tests {
         let nested = table.cgroups().get(CgroupId(6)).unwrap();
         assert_eq!((nested.container.as_ref().unwrap().as_str(), nested.own_container()), ("ab1", None));
         assert!(PodCgroup::of("/system.slice", &CgroupRoot::default()).is_none());
-    }
-
-    #[test]
-    fn pod_has_cgroups_until_its_last_one_is_removed() {
-        for pod in ["/kubepods/poda-1", "/kubepods.slice/kubepods-poda_1.slice"] {
-            let mut table = CgroupTable::default();
-            insert(&mut table, 2, pod);
-            insert(&mut table, 3, &format!("{pod}/ab"));
-            assert!(!table.cgroups().has_pod(&"a-2".into()));
-
-            table.release(CgroupId(3), Instant::now());
-            assert!(table.cgroups().has_pod(&"a-1".into()), "{pod}");
-            table.release(CgroupId(2), Instant::now());
-            assert!(!table.cgroups().has_pod(&"a-1".into()), "{pod}");
-        }
     }
 
     #[test]

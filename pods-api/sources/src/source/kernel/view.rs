@@ -12,7 +12,7 @@ use std::time::Instant;
 use pods_api_base::util::durations::format_age;
 use pods_api_base::util::{lock, supported_node};
 use pods_api_common::CgroupCount;
-use pods_api_core::pod::{ArcCell, ArcCellGuard, CgroupId, ContainerId, Pid, PodUid, WatchExits};
+use pods_api_core::pod::{ArcCell, ArcCellGuard, CgroupId, ContainerId, Pid, WatchExits};
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::cgroups::PodCgroups;
@@ -137,14 +137,6 @@ impl KernelView {
         let cgroups = tables.cgroups.iter().map(|(_, cgroup)| cgroup);
         let populated = cgroups.filter(|cgroup| cgroup.is_populated && cgroup.released.is_none());
         Some(populated.filter_map(|cgroup| cgroup.own_container().cloned()).collect())
-    }
-
-    /// Whether a pod has a cgroup, or that is not known because no scan has read a hierarchy.
-    pub fn may_have_cgroup(&self, pod: &PodUid) -> bool {
-        let tables = self.tables();
-        // A scan finds at least the root of its hierarchy.
-        let is_scanned = tables.host_cgroups.as_ref().is_some_and(|cgroups| !cgroups.is_empty());
-        !is_scanned || tables.cgroups.has_pod(pod)
     }
 
     /// Describes the state in one line, for `/readyz?verbose` and `doctor`.

@@ -251,7 +251,13 @@ const GREEDY: CallerId = CallerId(1);
 impl Accept for TestAccept {
     type Protocol = TestProtocol;
 
-    fn accept(self: &Arc<Self>, socket: BorrowedFd<'_>, waker: &Waker, _: Instant) -> TestProtocol {
+    fn accept(
+        self: &Arc<Self>,
+        socket: BorrowedFd<'_>,
+        _: super::SocketRole,
+        waker: &Waker,
+        _: Instant,
+    ) -> TestProtocol {
         let peer = rustix::net::sockopt::socket_peercred(socket).unwrap();
         assert_eq!(peer.pid, rustix::process::getpid());
         let mut wakers = self.0.wakers.lock().unwrap();

@@ -39,6 +39,12 @@ impl Calls {
         if let Err(refusal) = service.check_memory(&self.caller) {
             return self.fail_request(http2, stream, api, method, &refusal.into());
         }
+        if method == Method::Lookup
+            && service.awaits_pod(&self.caller)
+            && let Some(message) = &message
+        {
+            return self.continue_lookup(http2, stream, head, message, budget);
+        }
         let reader = match service.reader(&self.caller) {
             Ok(reader) => reader,
             Err(refusal) => return self.fail_request(http2, stream, api, method, &refusal.into()),

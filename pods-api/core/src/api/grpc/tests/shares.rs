@@ -39,7 +39,7 @@ fn node(limits: ResourceLimits) -> Node {
 fn thousand_lookups_at_once_are_answered() {
     let node = Node::default();
     let mut client = node.connect(HONEST);
-    let lookup = LookupRequest { key: Some(Key::PodUid("u0".into())), wait: None }.encode_to_vec();
+    let lookup = LookupRequest { key: Some(Key::PodUid("u0".into())), ..Default::default() }.encode_to_vec();
     let streams = || (0..1000).map(|number| 2 * number + 1);
     for stream in streams() {
         let mask = ("x-kubernetes-fieldmask", "metadata.name");
@@ -175,7 +175,7 @@ fn a_connection_beyond_the_share_closes_after_any_request() {
 fn a_caller_can_look_up_every_process_of_a_node_at_once() {
     let node = Node::with(Shares::default());
     let mut agent = node.connect(GREEDY);
-    let request = LookupRequest { key: Some(Key::PodUid("u0".into())), wait: None }.encode_to_vec();
+    let request = LookupRequest { key: Some(Key::PodUid("u0".into())), ..Default::default() }.encode_to_vec();
     for stream in (1..1000).step_by(2) {
         agent.call(stream, LOOKUP, &request);
         node.run_services();
