@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use crate::harness::{BINARY, root, succeed};
-use crate::support::documents::read;
+use crate::support::documents::{expect_generated, read};
 
 /// The source files of each crate of the server.
 pub(crate) const SOURCE_DIRECTORIES: [&str; 6] = [
@@ -23,9 +23,7 @@ fn page_of_flags_is_the_help_of_the_server() {
     );
     let help: String = help.lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
     let page = format!("# Flags\n\nThis is the output of `pods-api serve --help`.\n\n```text\n{help}```\n");
-    let generated = Path::new(env!("CARGO_TARGET_TMPDIR")).join("flags.md");
-    std::fs::write(&generated, &page).unwrap();
-    assert!(read("docs/reference/flags.md") == page, "copy {} to docs/reference", generated.display());
+    expect_generated("docs/reference/flags.md", &page);
 }
 
 /// Returns the source files below a directory, without files that contain only tests and their helpers.

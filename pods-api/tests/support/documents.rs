@@ -8,6 +8,14 @@ pub(crate) fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()
 }
 
+/// Checks that a page is what a test has generated. If it is not, the message names the file to copy.
+#[track_caller]
+pub(crate) fn expect_generated(page: &str, text: &str) {
+    let generated = Path::new(env!("CARGO_TARGET_TMPDIR")).join(Path::new(page).file_name().unwrap());
+    std::fs::write(&generated, text).unwrap();
+    assert!(read(page) == text, "{page} is outdated; run: cp {} {page}", generated.display());
+}
+
 /// Returns the Markdown files in a directory of the repository.
 pub(crate) fn pages_in(directory: impl AsRef<Path>) -> Vec<PathBuf> {
     let files = std::fs::read_dir(root().join(directory)).unwrap().map(|entry| entry.unwrap().path());
