@@ -1,19 +1,20 @@
 //! Holds each check and each alert against one rule: it reports a problem only if clients get wrong, missing
 //! or much later answers, or lack a feature that was asked for. A fallback that works is `ok`.
 //!
-//! A new check or alert needs a row here, and its place in the manual. A fault that flags can cause runs
+//! A new check or alert needs a row here, and its definition or its section of the manual. A fault that flags can cause runs
 //! here, and any other names the test that causes it.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use pods_api_cli::cli::doctor::checks::{CHECKS as DEFINITIONS, CheckDefinition};
 use serde_json::Value;
 
 use self::Cause::{Flags, Limit, Test};
 use self::Effect::{Fallback, Harm};
 use crate::documents::SOURCE_DIRECTORIES;
 use crate::harness::{Need, Setup, TIMEOUT, can_run, eventually, root, succeed};
-use crate::support::documents::read;
+use crate::support::documents::{expect_generated, read};
 
 enum Effect {
     /// What clients lose. The check must not be `ok`.
@@ -120,25 +121,37 @@ fn check_is_ok_unless_clients_are_harmed() {
 }
 
 #[test]
-fn manual_has_one_row_for_each_check() {
-    let page = read("docs/troubleshooting.md");
-    let (_, table) = page.split_once("\n| Check | ").expect("the page has the table of checks");
-    let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
-
-    let mut documented = Vec::new();
-    for row in rows {
-        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let is_complete = cells.len() == 4 && !cells.contains(&"");
-        assert!(is_complete, "a check needs its meaning, its harm and its repair: {row}");
-        let name = cells[0].trim_matches('`');
+fn each_check_has_one_definition() {
+    for definition in DEFINITIONS {
+        let name = definition.name;
         let can_harm = CHECKS.iter().any(|(check, effect, _)| *check == name && matches!(effect, Harm(_)));
-        assert!(!can_harm || !cells[2].starts_with("None"), "{name} can harm clients: {row}");
-        documented.push(name);
+        assert!(!can_harm || definition.harm != "None", "{name} can harm clients");
     }
-    documented.sort_unstable();
 
+    let mut defined: Vec<_> = DEFINITIONS.iter().map(|definition| definition.name).collect();
+    defined.sort_unstable();
     let names: BTreeSet<_> = CHECKS.iter().map(|(check, ..)| *check).collect();
-    assert_eq!(documented, Vec::from_iter(names));
+    assert_eq!(defined, Vec::from_iter(names));
+}
+
+#[test]
+fn table_of_checks_has_their_definitions() {
+    const PAGE: &str = "docs/troubleshooting.md";
+    const HEAD: &str = "| Check | It is not `ok` if | The harm | The repair |\n|---|---|---|---|\n";
+
+    let mut rows = String::new();
+    for CheckDefinition { name, condition, harm, repair, page } in DEFINITIONS {
+        let name = match page {
+            Some(page) => format!("[`{name}`]({page})"),
+            None => format!("`{name}`"),
+        };
+        rows += &format!("| {name} | {condition} | {harm} | {repair} |\n");
+    }
+
+    let page = read(PAGE);
+    let (before, table) = page.split_once(HEAD).expect("the page has the table of checks");
+    let (_, after) = table.split_once("\n\n").unwrap();
+    expect_generated(PAGE, &format!("{before}{HEAD}{rows}\n{after}"));
 }
 
 #[test]

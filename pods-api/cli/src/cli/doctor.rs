@@ -1,5 +1,6 @@
 //! `doctor`: shows whether each part of the server on this machine works, and what to do if one does not.
 
+pub mod checks;
 mod cluster;
 mod release;
 
@@ -9,6 +10,7 @@ use clap::Args;
 use pods_api_base::util::defaults::{DEFAULT_SOCKET, DEFAULT_STANDBY_ADMIN, KUBELET_SOCKET};
 use pods_api_core::service::{CheckState, ReadinessCheck, ServerStatus};
 
+use self::checks::CheckDefinition;
 use super::compare::command::{ComparisonReport, compare};
 use super::error::ClientError;
 use super::output::ReportFormat;
@@ -105,13 +107,18 @@ impl Doctor {
     }
 }
 
-/// Formats one line for each part of the server.
+/// Formats one line for each part of the server, and the repair below each that is not `ok`.
 fn describe(status: &ServerStatus) -> String {
     let width = status.checks.iter().map(|check| check.name.len()).max().unwrap_or_default();
     let mut text = String::new();
     for ReadinessCheck { name, state, detail } in &status.checks {
         text += format!("{:<8}  {name:<width$}  {detail}", state.as_str()).trim_end();
         text += "\n";
+        if *state != CheckState::Ok
+            && let Some(definition) = CheckDefinition::named(name)
+        {
+            text += &format!("    To do: {}\n", definition.advice());
+        }
     }
     if status.checks.iter().all(|check| check.detail.is_empty()) {
         text.push_str(
@@ -126,15 +133,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_has_a_line() {
+    fn every_part_has_a_line_and_each_problem_its_repair() {
         let check = |name: &str, state| ReadinessCheck { name: name.into(), state, detail: "detail".into() };
         let status = ServerStatus {
-            checks: vec![check("source/cri", CheckState::Degraded), check("ebpf", CheckState::Ok)],
+            checks: vec![
+                check("state", CheckState::Degraded),
+                check("ebpf", CheckState::Ok),
+                check("Newer", CheckState::Failed),
+            ],
             version: "1.0.0".into(),
             commit: String::new(),
             is_kubelet_connected: false,
         };
-        let lines = "degraded  source/cri  detail\nok        ebpf        detail\n";
-        assert_eq!(describe(&status), lines);
+        let lines = [
+            "degraded  state  detail",
+            "    To do: Free some space, or repair the disk.",
+            "ok        ebpf   detail",
+            "failed    Newer  detail",
+        ];
+        assert_eq!(describe(&status).lines().collect::<Vec<_>>(), lines);
     }
 }

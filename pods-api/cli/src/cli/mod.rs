@@ -12,7 +12,7 @@ mod connect;
 mod container_stream;
 mod containers;
 mod custom_columns;
-mod doctor;
+pub mod doctor;
 mod error;
 mod get;
 mod go_template;
