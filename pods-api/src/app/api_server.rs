@@ -29,9 +29,16 @@ const READ_TIMEOUT: Duration = Duration::from_secs(70);
 /// plugin.
 const CONNECTOR_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The address of the API server in the current credentials. `None` without credentials. It is written with
-/// each new client, and the admin listener reads it.
-pub(super) type ApiServerAddress = Arc<ArcCell<Option<String>>>;
+/// What the checks show of the current credentials. `None` without credentials. It is written with each new
+/// client, and the admin listener reads it.
+pub(super) type CurrentLogin = Arc<ArcCell<Option<Login>>>;
+
+/// Where and how the server logs in.
+pub(super) struct Login {
+    /// The address of the API server.
+    pub(super) address: String,
+    pub(super) is_service_account: bool,
+}
 
 /// Connects to the API server. If there are no credentials yet, each attempt searches for them again: a node
 /// can join its cluster after this server has started.
@@ -46,7 +53,7 @@ pub(super) struct ApiServerAccess {
     /// Drives the connection, so that the pods do not wait for the thread `http`. Without it, the first
     /// caller does.
     pub(super) runtime: OnceLock<Handle>,
-    pub(super) address: ApiServerAddress,
+    pub(super) login: CurrentLogin,
     /// See [`Credentials::authorities`]. It is written with each new client, and the source reads it.
     pub(super) authorities: Arc<ArcCell<u32>>,
 }
@@ -71,7 +78,7 @@ impl ApiServerAccess {
             credentials: Mutex::new(found),
             last_connector: Mutex::default(),
             runtime: OnceLock::new(),
-            address: Arc::default(),
+            login: Arc::default(),
             authorities: Arc::default(),
         }))
     }
@@ -162,7 +169,9 @@ impl ApiServerAccess {
             let _ = self.read_connector(credentials);
         }
         let created = create(credentials);
-        self.address.store(Arc::new(Some(credentials.address())));
+        let login =
+            Login { address: credentials.address(), is_service_account: credentials.is_service_account() };
+        self.login.store(Arc::new(Some(login)));
         self.authorities.store(Arc::new(credentials.authorities()));
         Ok(created?)
     }

@@ -13,6 +13,10 @@ use super::overdue;
 use super::sources::SourceReports;
 use super::status_view::{UNTIL_RESTART, check, with_problems};
 
+/// Follows the line of a server that has the wide token on a cluster that does not need it.
+const NARROW_TOKEN_ADVICE: &str = "\n    this cluster is new enough for the narrow token, which reads only \
+    the pods of this node; to get it, run helm upgrade with impersonateNode=null, or apply deploy/narrow";
+
 /// What all checks of one report are based on.
 struct SourceChecks<'a> {
     reports: &'a SourceReports,
@@ -52,10 +56,13 @@ pub(super) fn all(reports: &SourceReports, store: &PodStore) -> Vec<ReadinessChe
 
 impl SourceChecks<'_> {
     fn api_server(&self, report: &ApiServerReport) -> ReadinessCheck {
-        let detail = match &*self.reports.api_server_address.load_full() {
-            Some(address) => format!("{address}: {}", report.summary(self.now)),
-            None => report.summary(self.now),
-        };
+        let mut detail = report.summary(self.now);
+        if let Some(login) = &*self.reports.login.load_full() {
+            detail = format!("{}: {detail}", login.address);
+            if login.is_service_account && report.could_impersonate_node() {
+                detail += NARROW_TOKEN_ADVICE;
+            }
+        }
         let check = self.check(SourceId::ApiServer, report.works(), detail);
         if report.is_impersonation_refused() {
             return ReadinessCheck { state: CheckState::Failed, ..check };

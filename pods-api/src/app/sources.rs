@@ -19,7 +19,7 @@ use pods_api_sources::source::manifest::{ManifestConfig, ManifestReport, Manifes
 use pods_api_sources::source::{SourceHandle, prober};
 
 use super::AppError;
-use super::api_server::ApiServerAddress;
+use super::api_server::CurrentLogin;
 use super::node::LocalNode;
 use crate::config::Config;
 
@@ -38,7 +38,7 @@ pub(super) struct RunningSources {
     manifests_problem: Option<String>,
     pub(super) container_runtime: Option<RuntimeSource>,
     api_server: Option<SourceHandle<ApiServerReport>>,
-    api_server_address: ApiServerAddress,
+    login: CurrentLogin,
     upstream: Option<SourceHandle<UpstreamReport>>,
     prober: Option<AsyncThread>,
 }
@@ -48,7 +48,7 @@ pub(super) struct SourceReports {
     pub(super) manifests: Option<Arc<ArcCell<ManifestReport>>>,
     pub(super) container_runtime: Option<Arc<RuntimeStatus>>,
     pub(super) api_server: Option<Arc<ArcCell<ApiServerReport>>>,
-    pub(super) api_server_address: ApiServerAddress,
+    pub(super) login: CurrentLogin,
     pub(super) upstream: Option<Arc<ArcCell<UpstreamReport>>>,
     pub(super) manifests_problem: Option<String>,
     pub(super) has_prober: bool,
@@ -77,8 +77,7 @@ impl RunningSources {
 
         let node_name = node.name.clone();
         let manifests_problem = node.manifests.problem.clone();
-        let api_server_address =
-            node.api_server.as_ref().map(|access| access.address.clone()).unwrap_or_default();
+        let login = node.api_server.as_ref().map(|access| access.login.clone()).unwrap_or_default();
         let api_server = start_api_server(config, node, store, list_limit)?;
 
         let has_prober = config.outage_probes && api_server.is_some();
@@ -105,7 +104,7 @@ impl RunningSources {
             manifests_problem,
             container_runtime,
             api_server,
-            api_server_address,
+            login,
             upstream,
             prober,
         })
@@ -125,7 +124,7 @@ impl RunningSources {
             manifests: self.manifests.as_ref().map(|source| source.status.clone()),
             container_runtime: self.container_runtime.as_ref().map(|source| source.status.clone()),
             api_server: self.api_server.as_ref().map(|source| source.status.clone()),
-            api_server_address: self.api_server_address.clone(),
+            login: self.login.clone(),
             upstream: self.upstream.as_ref().map(|source| source.status.clone()),
             manifests_problem: self.manifests_problem.clone(),
             has_prober: self.prober.is_some(),

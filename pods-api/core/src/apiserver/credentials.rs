@@ -37,7 +37,7 @@ use tracing::warn;
 
 use crate::apiserver::connector::AnonymousConnector;
 use crate::pod::{ArcCell, NodeName};
-use configuration::Configuration;
+use configuration::{Configuration, ConfigurationFiles};
 use discovery::Candidate;
 use proxy::ProxyVariables;
 use tls::ClientIdentity;
@@ -189,6 +189,11 @@ impl Credentials {
     /// Whether [`Credentials::client`] can run a plugin.
     pub fn has_plugin(&self) -> bool {
         self.configuration.plugin.is_some()
+    }
+
+    /// Whether these are the credentials of the pod's service account.
+    pub fn is_service_account(&self) -> bool {
+        matches!(self.chosen.files, ConfigurationFiles::ServiceAccount { .. })
     }
 
     /// The address of the API server.

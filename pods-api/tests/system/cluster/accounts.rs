@@ -237,7 +237,9 @@ fn tokens_read_only_their_node_and_agents_notice_no_change_of_the_accounts() {
 
     installation.without_failed_call(&agent, || installation.upgrade(&["--set=impersonateNode=false"]));
     installation.expect_current("itself", "wide");
-    assert!(installation.doctor(SERVER).contains("each node with moved pods has a server"));
+    let findings = installation.doctor(SERVER);
+    assert!(findings.contains("each node with moved pods has a server"), "{findings}");
+    assert!(findings.contains("new enough for the narrow token"), "{findings}");
     let wide = installation.stolen_token(SERVER);
     assert_eq!(installation.status_at_api_server(&wide, None, FORBIDDEN[0]), 200);
     installation.without_failed_call(&agent, || installation.upgrade(&["--set=impersonateNode=null"]));
@@ -297,6 +299,7 @@ fn narrow_account_outlasts_restarts_a_new_node_object_and_a_new_token() {
 fn chart_uses_the_wide_account_on_the_oldest_kubernetes() {
     let Some(installation) = Installation::start(Version::Oldest) else { return };
     installation.expect_current("itself", "installed");
+    assert!(!installation.doctor(SERVER).contains("narrow token"));
     let accounts = installation.run("kubectl get serviceaccounts -n kube-system -o name | grep pods-api");
     assert_eq!(accounts, "serviceaccount/pods-api");
 }

@@ -363,7 +363,7 @@ fn daemonset_and_chart_are_upgraded_and_rolled_back() {
 
 #[test]
 #[ignore = "cargo xtask upgrade runs it"]
-fn upgrade_rolls_back_if_the_cluster_lacks_constrained_impersonation() {
+fn upgrade_stops_and_can_be_rolled_back_if_the_cluster_lacks_constrained_impersonation() {
     let Some(mut node) = super::start(Options::default()).filter(|_| chart::has_helm()) else { return };
     node.add_flag(Component::ApiServer, "--feature-gates=ConstrainedImpersonation=false");
     node.restart_component(Component::ApiServer).unwrap();
@@ -400,7 +400,8 @@ fn upgrade_rolls_back_if_the_cluster_lacks_constrained_impersonation() {
         assert!(refusal.contains("source/apiserver"), "{refusal}");
         failing.join().unwrap().unwrap_err()
     });
-    assert!(failure.contains("has been rolled back"), "{failure}");
+    assert!(failure.contains("UPGRADE FAILED"), "{failure}");
+    run_as_printed(&node, &commands("docs/guides/upgrade.md", "## Roll back"), "").unwrap();
     expect_server(&version);
 
     run_as_printed(&node, &upgrade, "--timeout=5m --set=impersonateNode=false").unwrap();

@@ -33,6 +33,8 @@ pub(super) struct NodeFacts {
     /// The kubelet writes the same addresses to `status.hostIPs` of each pod.
     pub(super) addresses: Vec<IpAddr>,
     pub(super) readiness: NodeReadiness,
+    /// The minor version of the kubelet, such as 36 for `v1.36.2`.
+    pub(super) minor_version: Option<u32>,
 }
 
 /// The result of one request for the Node.
@@ -51,9 +53,17 @@ struct NodeMetadata {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct NodeStatus {
     conditions: Option<Vec<NodeCondition>>,
     addresses: Option<Vec<NodeAddress>>,
+    node_info: Option<NodeInfo>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct NodeInfo {
+    kubelet_version: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -119,6 +129,7 @@ pub(super) async fn read(api: &Requests, identity: &Identity, name: &NodeName) -
     Ok(NodeFacts {
         uid: node.metadata.uid.as_deref().map(NodeUid::from),
         readiness: readiness(&node),
+        minor_version: minor_version(&node),
         addresses: host_ips(node),
     })
 }
@@ -131,6 +142,11 @@ fn readiness(node: &Node) -> NodeReadiness {
         Some("Unknown") => NodeReadiness::Unknown,
         _ => NodeReadiness::Unread,
     }
+}
+
+fn minor_version(node: &Node) -> Option<u32> {
+    let version = node.status.as_ref()?.node_info.as_ref()?.kubelet_version.as_ref()?;
+    version.split('.').nth(1)?.parse().ok()
 }
 
 /// Returns at most one address of each IP version, internal ones before external ones.

@@ -40,7 +40,8 @@ impl OwnNode {
         }
 
         let node = match answer {
-            Ok(NodeFacts { uid, addresses, .. }) => {
+            Ok(NodeFacts { uid, addresses, minor_version, .. }) => {
+                report.kubelet_minor_version = minor_version;
                 config.facts.send_modify(|facts| facts.node_uid.clone_from(&uid));
                 if addresses != self.addresses {
                     self.addresses.clone_from(&addresses);

@@ -5,6 +5,9 @@ use std::time::{Instant, SystemTime};
 use pods_api_base::util::durations::{describe_next_attempt, format_age};
 use pods_api_core::apiserver::{Identity, RestartReason};
 
+/// The first minor version of Kubernetes that has constrained impersonation by default.
+const FIRST_WITH_IMPERSONATION: u32 = 36;
+
 /// The state of the source at one moment.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ApiServerReport {
@@ -32,6 +35,8 @@ pub struct ApiServerReport {
     pub next_attempt: Option<Instant>,
     /// The message to show if the server cannot get the Node object.
     pub restriction: Option<String>,
+    /// The minor version of the node's kubelet, by its Node. The API server is at least as new.
+    pub kubelet_minor_version: Option<u32>,
     /// The number of lists.
     pub lists: u64,
     /// The number of opened watches.
@@ -56,6 +61,7 @@ impl ApiServerReport {
             is_forbidden: false,
             next_attempt: None,
             restriction: None,
+            kubelet_minor_version: None,
             lists: 0,
             watches: 0,
             restarts: [0; RestartReason::ALL.len()],
@@ -83,6 +89,12 @@ impl ApiServerReport {
     /// Saved pods prove nothing here, because each upgrade has them.
     pub fn is_impersonation_refused(&self) -> bool {
         self.identity.is_node() && self.is_forbidden && self.lists == 0
+    }
+
+    /// Whether the source reads as itself, although the cluster is new enough to let it read as its node.
+    pub fn could_impersonate_node(&self) -> bool {
+        let is_new_enough = self.kubelet_minor_version.is_some_and(|minor| minor >= FIRST_WITH_IMPERSONATION);
+        is_new_enough && !self.identity.is_node()
     }
 
     /// Without the Node object, an empty list is the only sign of a wrong name. But a token can impersonate

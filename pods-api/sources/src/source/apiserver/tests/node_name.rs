@@ -132,6 +132,21 @@ async fn node_with_a_time_after_the_year_9999_has_its_addresses() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn source_could_impersonate_a_node_from_version_1_36_on() {
+    for (version, expected) in
+        [("v1.35.9", false), ("v1.36.0-rc.1", true), ("v1.37.2-gke.100", true), ("unknown", false)]
+    {
+        let node = json!({
+            "metadata": {"name": NODE, "uid": "node-uid"},
+            "status": {"nodeInfo": {"kubeletVersion": version}},
+        });
+        let fixture = Fixture::start(|cluster| _ = cluster.put("nodes", node));
+        fixture.eventually_equal().await;
+        assert_eq!(fixture.report().could_impersonate_node(), expected, "{version}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_without_pods_is_a_problem_if_its_name_cannot_be_checked() {
     let fixture = Fixture::start(|cluster| cluster.refuse("/nodes/", 403, "Forbidden"));
     fixture.eventually("a connection", |fixture| fixture.report().is_connected).await;
