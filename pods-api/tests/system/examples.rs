@@ -255,6 +255,7 @@ fn quotes_in_the_documentation_are_lines_of_the_programs() {
                 "go/backends/main.go",
                 "go/ipset/main.go",
                 "go/lookup/main.go",
+                "../../clients/go/podsapi/example_test.go",
                 "../shipper/main.go",
                 "../shipper/attributes/attributes.go",
             ],

@@ -199,6 +199,40 @@ fn printed_commands_work_as_printed() {
 }
 
 #[test]
+fn readme_shows_the_events_of_a_kill() {
+    let Some(terminal) = Terminal::open() else { return };
+    let mut server = None;
+    terminal.serve(&mut server, "pods-api serve");
+    terminal.run("kubectl create namespace shop");
+    terminal.run(&format!("kubectl run web -n shop --image {TEST_IMAGE} --command -- sleep 4242"));
+    terminal.run("pods-api get pods web -n shop | grep 1/1");
+    let pid = terminal.run("pgrep --full --exact 'sleep 4242'");
+
+    let readme = read("README.md");
+    let block = readme.split("```").nth(1).unwrap().lines().skip(1);
+    let (commands, shown): (Vec<_>, Vec<_>) = block.partition(|line| line.starts_with("# "));
+    let [watch, kill] = commands[..] else { panic!("the README begins with {commands:?}") };
+    // The columns of a row are the time, the name, the ready containers and the status.
+    let status = |row: &str| row.split_whitespace().nth(3).map(str::to_owned);
+    let statuses: Vec<_> = shown.into_iter().filter_map(status).collect();
+    assert_eq!(statuses, ["Running", "ExitCode:137", "Error"]);
+
+    let output = NamedTempFile::new().unwrap();
+    let script = format!("{}\nwait", &watch[2..]);
+    let _watch = Background::start(terminal.shell(&script).stdout(output.reopen().unwrap()));
+    let expect = |expected: &[String]| {
+        eventually(&format!("the rows {expected:?}"), TIMEOUT, || {
+            let printed = fs::read_to_string(&output).unwrap();
+            let seen: Vec<_> = printed.lines().skip(1).filter_map(status).collect();
+            expected.iter().all(|status| seen.contains(status)).then_some(printed)
+        })
+    };
+    expect(&statuses[..1]);
+    let killed = terminal.run(&kill[2..].replace("6120", pid.trim()));
+    eprintln!("{killed}{}", expect(&statuses));
+}
+
+#[test]
 fn daemonset_is_installed_as_printed() {
     // The pods need not stay ready for a minute.
     install_as_printed(deployed::load_image, "--set=minReadySeconds=0");
@@ -216,7 +250,7 @@ fn release_image_is_installed_as_printed() {
 /// Runs the commands of the page about load tests, all at once. The server has its default rate limit.
 fn expect_load_tests(terminal: &Terminal) {
     terminal.node.link("pods-bench".as_ref(), &Path::new(BINARY).with_file_name("pods-bench")).unwrap();
-    let page = fs::read_to_string(root().join("docs/contributing/load-test.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/guides/load-test.md")).unwrap();
     let commands: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("# pods-bench ")).collect();
     assert!(commands.len() >= 3 && commands.contains(&"node"), "{commands:?}");
     let run = |command: &str| succeed(&mut terminal.shell(&format!("pods-bench {command}")));
