@@ -23,7 +23,7 @@ RUN apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-
 ENV PATH=/root/.cargo/bin:/usr/sbin:/usr/bin:/sbin:/bin
 WORKDIR /pods-api
 COPY --from=skeleton /skeleton .
-# The eBPF object of this release, in the build context. With it, the build needs no compiler for BPF.
+# If Debian's compiler cannot build the eBPF programs, copy the release's `.bpf.o` file into the clone, and name it here.
 ARG EBPF_OBJECT=
 ENV PODS_API_BUILD_EBPF=${EBPF_OBJECT:+/pods-api/$EBPF_OBJECT}
 RUN cargo xtask setup --for package && cargo build --release --package pods-api

@@ -2,8 +2,11 @@
 #
 #   kubectl apply -f deploy/kubernetes
 #
+# Its token reads all pods of the cluster. On Kubernetes 1.36 and later, run `kubectl apply -k deploy/narrow` instead, whose
+# token reads only those of its node.
+#
 # docs/start/install.md explains how to get the image onto the nodes. These manifests are the defaults of the chart in
-# deploy/helm, and a test keeps them equal.
+# deploy/helm before Kubernetes 1.36, and a test keeps them equal.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -48,8 +51,8 @@ spec:
       # Without this, it denies every caller outside its own pod.
       hostPID: true
       # The server must run before pods have a network, because CNI agents are among its clients. The admin listener is
-      # on 127.0.0.1 of the node. If Prometheus runs elsewhere, set PODS_API_ADMIN to 0.0.0.0:9477; no page of it shows
-      # pods.
+      # on 127.0.0.1 of the node. If Prometheus runs elsewhere, set PODS_API_ADMIN to 0.0.0.0:9477. That listener has no
+      # authentication, and names the entries, and the pods and manifests that have problems.
       hostNetwork: true
       containers:
         - name: pods-api
@@ -101,9 +104,9 @@ spec:
               port: admin
             timeoutSeconds: 5
             failureThreshold: 18
-          # On a busy node, the CPU request decides how long agents wait. The memory request is enough for 500 running
-          # pods of 30 kB, or 1,000 of 10 kB. Slow clients can use twice --max-pinned-bytes, by default 2 x 256 MiB, so
-          # lower that flag before you lower the limit. Caches use up to a quarter of the limit while it is free.
+          # On a busy node, the CPU request decides how long agents wait. docs/concepts/sizing.md has the formula for
+          # the memory. Slow clients can use twice --max-pinned-bytes, by default 2 x 256 MiB, so lower that flag before
+          # you lower the limit. Caches use up to a quarter of the limit while it is free.
           resources:
             requests:
               cpu: 50m

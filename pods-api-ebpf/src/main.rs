@@ -1,10 +1,32 @@
 //! The eBPF programs of pods-api. They report changes of the cgroups and processes of pods to the server, and
 //! check its callers.
 //!
-//! The programs use raw tracepoints (see docs/contributing/design.md). The server reads the offsets of fields
-//! and the types of arguments from the running kernel's BTF, and stores them in read-only globals (`kernel`).
-//! So the programs do not depend on a kernel version. Events of other cgroups are filtered out before
-//! anything is sent. If an event cannot be sent, it is counted (`events`).
+//! | Program | Purpose | Without eBPF, the server uses |
+//! |---|---|---|
+//! | `pods_mkdir` | Reports a new pod or container, and records the host's cgroups | inotify, and scans |
+//! | `pods_rmdir` | Reports a removed cgroup, and deletes its entry in the pinned map | The same |
+//! | `pods_populated` | Reports that a container has its first process, or none | inotify on `cgroup.events` |
+//! | `pods_attach` | Records a process that enters or leaves a pod | `/proc/PID/cgroup` |
+//! | `pods_fork` | Records the cgroup of a pod's new process | The same |
+//! | `pods_exec` | Records a process that the map had no room for at its fork | The same |
+//! | `pods_exit` | Reports a container's exit code, and remembers ended processes | The runtime |
+//! | `pods_oom` | Reports an OOM kill in a pod | The runtime's status |
+//! | `pods_peer` | Checks the process that has connected to a socket | A pidfd and `/proc` |
+//!
+//! Each pod has a quota in the maps, so that a fork bomb in one pod cannot crowd out the others. The exit of
+//! a container is always reported. A privileged container can evade its quota with cgroups outside of its pod.
+//!
+//! | For each pod, the programs track | Beyond that |
+//! |---|---|
+//! | 2,048 running processes | A lookup reads `/proc` |
+//! | About 120 ended processes a second | A lookup does not find the process after its end |
+//! | 256 cgroups that are created at once | A lookup scans for the cgroup, up to 1,024 for each pod |
+//!
+//! The server itself runs `pods_peer`. The others use raw tracepoints (see docs/contributing/design.md).
+//! The server reads the offsets of fields and the types of arguments from the running kernel's BTF, and
+//! stores them in read-only globals (`kernel`). So the programs do not depend on a kernel version. Events of
+//! other cgroups are filtered out before anything is sent. If an event cannot be sent, it is counted
+//! (`events`).
 //!
 //! From Linux 7.0 on, a task can be preempted in a program. Until it continues, the kernel skips that program
 //! for the other tasks of its CPU, but runs the other programs. The server reads how often that has happened,

@@ -66,6 +66,9 @@ enum Command {
     /// Compares pods-api with other servers and checks its performance budgets.
     Bench(bench::Arguments),
     /// Creates a container image, as an archive that needs no registry.
+    ///
+    /// Without git, set PODS_API_BUILD_COMMIT to the commit that `pods-api version` should show. With
+    /// PODS_API_BUILD_EBPF=PATH, the image has that eBPF object, and the build needs no compiler for BPF.
     Image(package::Arguments),
     /// Creates a Debian package.
     Deb(package::Arguments),

@@ -1,9 +1,11 @@
 //! The process that opened a connection, or the pod that has identified itself by a token.
 //!
-//! The worker reads a process once, when it accepts the connection. The credentials stay those of the process
-//! that connected, even if it passes its socket to another process. The kernel can reuse a process ID. So
-//! what is read by process ID counts only if the peer still has its ID afterwards. An eBPF program proves
-//! that, or a pidfd of the peer (SO_PEERPIDFD).
+//! The worker reads a process once, when it accepts the connection. SO_PEERCRED gives its ID, its user and
+//! its group, which stay those of the process that connected, even if it passes its socket to another one.
+//! The map `pods_processes`, or else `/proc/PID/cgroup`, gives its cgroup, whose path names the pod.
+//!
+//! The kernel can reuse a process ID. So what is read by process ID counts only if the peer still has its ID
+//! afterwards. An eBPF program proves that, or a pidfd of the peer (SO_PEERPIDFD, from Linux 6.5 on).
 //!
 //! Root needs no such proof, because older kernels would otherwise serve nobody. To pass for another process, it
 //! would have to exit and let that one get its ID before the server has read `/proc`. No accident does that, and

@@ -2,7 +2,8 @@
 //!
 //! New pages cost more than a copy into a socket, so they must outlast changes. A reader writes only the pods
 //! that have changed, into a mapping of their own. When the old states waste too much memory, it writes all
-//! pods again.
+//! pods again. So the pages take up to 1.5 times the size of the pods. They are freed when they are idle, and
+//! the first list after such a pause is copied.
 //!
 //! All versions of a chunk share one cache, so an old snapshot keeps no pages here. No reader waits for
 //! another.
