@@ -6,7 +6,7 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::annotations::DELETED;
 use super::mask_parse::{self, MaskError, PathStep};
@@ -54,14 +54,20 @@ impl Mask {
     /// The fields that identify a pod. Every watch event contains them, even if the client's mask does not.
     #[must_use]
     pub fn identity() -> Self {
-        Self::parse("metadata.name,metadata.namespace,metadata.uid").expect("these are fields of a Pod")
+        static MASK: LazyLock<Mask> = LazyLock::new(|| {
+            Mask::parse("metadata.name,metadata.namespace,metadata.uid").expect("these are fields of a Pod")
+        });
+        MASK.clone()
     }
 
     /// The fields that mark a deleted pod in watches of the documented service.
     #[must_use]
     pub fn deletion() -> Self {
-        Self::parse(&format!("metadata.deletionTimestamp,metadata.annotations.`{DELETED}`"))
-            .expect("these are fields of a Pod")
+        static MASK: LazyLock<Mask> = LazyLock::new(|| {
+            Mask::parse(&format!("metadata.deletionTimestamp,metadata.annotations.`{DELETED}`"))
+                .expect("these are fields of a Pod")
+        });
+        MASK.clone()
     }
 
     /// Whether this mask selects the whole pod.
@@ -86,6 +92,10 @@ impl Mask {
     pub fn union(&self, other: &Self) -> Self {
         let Self::Some(a) = self else { return Self::All };
         let Self::Some(b) = other else { return Self::All };
+        // A profile has hundreds of fields, and compiling it again would take longer than a call.
+        if selected::covers(&a.fields, &b.fields) {
+            return self.clone();
+        }
         let mut fields = a.fields.clone();
         selected::unite(&mut fields, &b.fields);
         Self::from_fields(fields)
@@ -97,6 +107,10 @@ impl Mask {
     pub fn intersection(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::All, mask) | (mask, Self::All) => mask.clone(),
+            (Self::Some(a), Self::Some(b)) if a == b || selected::covers(&b.fields, &a.fields) => {
+                self.clone()
+            }
+            (Self::Some(a), Self::Some(b)) if selected::covers(&a.fields, &b.fields) => other.clone(),
             (Self::Some(a), Self::Some(b)) => Self::from_fields(selected::intersect(&a.fields, &b.fields)),
         }
     }
@@ -230,6 +244,31 @@ mod tests {
             assert!(!mask.contains(path), "{path}");
         }
         assert!(Mask::All.contains("spec") && !Mask::All.contains("nope"));
+    }
+
+    #[test]
+    fn mask_covers_exactly_those_that_its_intersection_leaves_whole() {
+        let paths = [
+            "spec",
+            "spec.containers.name",
+            "spec.containers.name,spec.containers.env",
+            "metadata",
+            "metadata.labels",
+            "metadata.labels.`a`",
+            "metadata.labels.`a`,metadata.labels.`b`",
+        ];
+        let fields = |mask| match mask {
+            Mask::Some(set) => set.fields.clone(),
+            Mask::All => unreachable!(),
+        };
+        let with_inverse = |paths| [mask(paths), Mask::All.difference(&mask(paths))];
+        let trees: Vec<_> = paths.into_iter().flat_map(with_inverse).map(fields).collect();
+        for outer in &trees {
+            for part in &trees {
+                let is_left_whole = selected::intersect(outer, part) == *part;
+                assert_eq!(selected::covers(outer, part), is_left_whole, "{outer:?} and {part:?}");
+            }
+        }
     }
 
     #[test]

@@ -108,6 +108,16 @@ fn unite_field(fields: &mut SelectedFields, number: u32, other: &Selected) {
     entry.insert(united);
 }
 
+/// Whether `fields` has everything that `part` selects.
+pub(super) fn covers(fields: &SelectedFields, part: &SelectedFields) -> bool {
+    part.iter().all(|(number, part)| match (fields.get(number), part) {
+        (Some(Selected::Whole), _) => true,
+        (Some(Selected::Fields(fields)), Selected::Fields(part)) => covers(fields, part),
+        (Some(Selected::Keys(keys)), Selected::Keys(part)) => keys.intersect(part) == *part,
+        _ => false,
+    })
+}
+
 /// Returns the fields that are in both trees.
 pub(super) fn intersect(a: &SelectedFields, b: &SelectedFields) -> SelectedFields {
     let in_both = a.iter().filter_map(|(number, a)| Some((*number, a, b.get(number)?)));

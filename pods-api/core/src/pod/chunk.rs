@@ -1,29 +1,26 @@
-//! Some neighbouring pods, and their part of the encoded ListPodsResponse.
+//! Some neighbouring pods, and their part of each list and each initial sync.
 //!
-//! After a change of one pod, only its chunk of the list is encoded again. Published chunks are immutable:
-//! the store's thread changes a copy.
+//! Published chunks are immutable: the store's thread changes a copy, which shares their caches.
 //!
-//! Smaller chunks would make it slow to collect and send a list. Larger ones would take long to encode after
+//! Smaller chunks would make it slow to collect and send a list. Larger ones would take long to copy after
 //! each change. If two readers list a new chunk at the same time, both encode it, and neither waits.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use pods_api_base::net::pages::{MIN_SEALED_BYTES, concat_in_pages};
-use pods_api_base::util::cache_budget::CacheBudget;
+use pods_api_base::wire::Mask;
 
 use super::chunk_pages::{PageCache, PageLayout, PagedPods};
 use super::id::UidPrefix;
 use super::idle::IdleCountdown;
-use super::list::{ListBuilder, encode};
+use super::list::ListBuilder;
 use super::mask_cache::MaskCache;
 use super::record::Record;
 
 /// The maximum number of pods in a chunk. A change copies this many `Arc`s.
 pub(super) const MAX_PODS: usize = 64;
 
-/// The maximum size of a chunk in bytes, unless a single pod is larger. After a change, a list with a mask
-/// reads this much.
+/// The maximum size of a chunk in bytes, unless a single pod is larger. The first list with a mask reads
+/// this much in one step.
 pub(super) const MAX_BYTES: usize = 256 * 1024;
 
 /// Pods in UID order, each UID once.
@@ -34,10 +31,47 @@ pub(super) struct Chunk {
     prefixes: Vec<UidPrefix>,
     /// The length of all pods in a ListPodsResponse.
     bytes: usize,
-    /// The encoded pods for each mask. Every change clears the cache.
-    bodies: MaskCache<Bytes>,
-    /// The whole pods in each [`PageLayout`], unless the chunk is too small for pages.
-    pages: Arc<[PageCache; 3]>,
+    /// The encoded pods in each [`PageLayout`].
+    caches: Arc<[LayoutCaches; 3]>,
+}
+
+/// The encoded pods of a chunk in one layout.
+#[derive(Debug, Default)]
+struct LayoutCaches {
+    whole: PageCache,
+    masked: MaskCache<Arc<PageCache>>,
+}
+
+impl LayoutCaches {
+    /// Calls `read` with the cache for a mask.
+    fn with<T>(&self, mask: &Mask, read: impl FnOnce(&PageCache) -> T) -> T {
+        if mask.is_all() {
+            return read(&self.whole);
+        }
+        if let Some(cache) = self.masked.get(mask) {
+            return read(&cache);
+        }
+        let cache = Arc::<PageCache>::default();
+        self.masked.insert(mask, cache.clone());
+        read(&cache)
+    }
+
+    /// Evicts idle caches. With `is_used`, none of them counts as idle.
+    fn sweep(&self, is_used: bool) {
+        let sweep = |cache: &PageCache| {
+            if is_used {
+                cache.idle.record_use();
+            }
+            cache.sweep();
+        };
+        sweep(&self.whole);
+        self.masked.for_each(|cache| sweep(cache));
+
+        if is_used {
+            self.masked.idle.record_use();
+        }
+        self.masked.sweep();
+    }
 }
 
 impl Chunk {
@@ -52,65 +86,39 @@ impl Chunk {
     /// Adds the pods of this chunk to a list. They come from a cache if the budget has room, in parts that a
     /// socket can send without a copy.
     pub(super) fn add_to(&self, list: &mut ListBuilder<'_>) {
-        // Whole pods have a cache of memory pages that outlasts changes, unless the chunk is too small for
-        // that.
-        if list.mask.is_all() && self.bytes >= MIN_SEALED_BYTES {
-            match self.pages[PageLayout::List as usize].get(&self.records, PageLayout::List) {
-                Some(pages) => list.add_cached(pages.parts()),
-                None => list.add_records(&self.records),
-            }
-            return;
+        let mask = list.mask;
+        let caches = &self.caches[PageLayout::List as usize];
+        match caches.with(mask, |cache| cache.get(&self.records, PageLayout::List, mask)) {
+            Some(pages) => list.add_cached(pages.parts()),
+            None => list.add_uncached(&self.records),
         }
-
-        // Any other answer is encoded as a whole, and cached until the chunk changes.
-        if let Some(body) = self.bodies.get(list.mask) {
-            return list.add_cached([body]);
-        }
-        let body = encode(&self.records, list.mask);
-        let Some(room) = CacheBudget::of_process().take(body.len()) else {
-            return list.add_without_room(&self.records, body);
-        };
-        let body = room.fill(concat_in_pages(&[body]));
-        self.bodies.insert(list.mask, body.clone());
-        list.add_cached([body]);
     }
 
     /// Whether whole pods of this chunk have been listed recently.
     pub(super) fn list_use(&self) -> &IdleCountdown {
-        &self.pages[PageLayout::List as usize].idle
+        &self.caches[PageLayout::List as usize].whole.idle
     }
 
-    /// The messages of an initial sync in pages. `None` if copies into the socket cost less, or the budget
+    /// The messages of an initial sync in pages. `None` if such syncs are too rare for that, or the budget
     /// has no room.
-    pub(super) fn sync_pages(&self, layout: PageLayout) -> Option<Arc<PagedPods>> {
-        let cache = &self.pages[layout as usize];
-        if self.bytes < MIN_SEALED_BYTES {
-            return None;
-        }
-        let are_syncs_frequent = cache.count_sync();
-        if !are_syncs_frequent {
-            return None;
-        }
-        cache.get(&self.records, layout)
+    pub(super) fn sync_pages(&self, layout: PageLayout, mask: &Mask) -> Option<Arc<PagedPods>> {
+        self.caches[layout as usize].with(mask, |cache| {
+            let are_syncs_frequent = cache.count_sync();
+            if are_syncs_frequent { cache.get(&self.records, layout, mask) } else { None }
+        })
     }
 
-    /// Evicts idle caches. `is_listed` is whether clients have got the bodies from the snapshot since the
-    /// last sweep.
+    /// Evicts idle caches. `is_listed` is whether clients have got a list from the snapshot's own cache since
+    /// the last sweep.
     pub(super) fn sweep(&self, is_listed: bool) {
-        if is_listed {
-            self.bodies.idle.record_use();
-            self.list_use().record_use();
-        }
-        self.bodies.sweep();
-        for cache in self.pages.iter() {
-            cache.sweep();
-        }
+        let [list, added, documented] = &*self.caches;
+        list.sweep(is_listed);
+        added.sweep(false);
+        documented.sweep(false);
     }
 
     /// Inserts a record. Returns the previous record with the same UID.
     pub(super) fn insert(&mut self, record: Arc<Record>) -> Option<Arc<Record>> {
-        // The cached encodings of the chunk are outdated.
-        self.bodies = MaskCache::default();
         self.bytes += record.list_element().len();
         match self.position(record.uid().as_str()) {
             Ok(index) => {
@@ -131,7 +139,6 @@ impl Chunk {
         let index = self.position(uid).ok()?;
         let old = self.records.remove(index);
         self.prefixes.remove(index);
-        self.bodies = MaskCache::default();
         self.bytes -= old.list_element().len();
         Some(old)
     }
@@ -172,7 +179,6 @@ impl Chunk {
             ..Self::default()
         };
         self.bytes = lower_bytes;
-        self.bodies = MaskCache::default();
         Some(upper)
     }
 
@@ -187,7 +193,6 @@ impl Chunk {
         self.records.extend_from_slice(&next.records);
         self.prefixes.extend_from_slice(&next.prefixes);
         self.bytes += next.bytes;
-        self.bodies = MaskCache::default();
     }
 
     pub(super) fn is_empty(&self) -> bool {

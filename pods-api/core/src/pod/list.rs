@@ -88,8 +88,13 @@ impl<'a> ListBuilder<'a> {
         }
     }
 
+    /// Adds pods that no cache has.
+    pub(super) fn add_uncached(&mut self, records: &[impl Deref<Target = Record>]) {
+        if self.mask.is_all() { self.add_records(records) } else { self.add_copy(records) }
+    }
+
     /// Adds pods whose encoding, `body`, has found no room in the budget.
-    pub(super) fn add_without_room(&mut self, records: &[impl Deref<Target = Record>], body: Vec<u8>) {
+    fn add_without_room(&mut self, records: &[impl Deref<Target = Record>], body: Vec<u8>) {
         if self.mask.is_all() {
             return self.add_records(records);
         }
@@ -137,8 +142,7 @@ impl ListPiece {
         let mut list = ListBuilder::new(mask, usize::MAX);
         match self.chunk.upgrade() {
             Some(chunk) => chunk.add_to(&mut list),
-            None if mask.is_all() => list.add_records(&self.records),
-            None => list.add_copy(&self.records),
+            None => list.add_uncached(&self.records),
         }
 
         let has_read_pods = !list.is_cached && !mask.is_all();

@@ -17,8 +17,7 @@ use super::idle::IdleCountdown;
 /// answer is at most as large as the answer without a mask.
 const MAX_MASKS: usize = 8;
 
-/// The answer with whole pods, and one for each of the last masks. A clone is empty, because chunks are
-/// cloned to be changed.
+/// The answer with whole pods, and one for each of the last masks.
 pub struct MaskCache<T> {
     /// The oldest first. Readers add answers, and the control thread evicts them.
     ///
@@ -57,7 +56,7 @@ impl<T: CachedAnswer> MaskCache<T> {
 
     /// Like [`Self::get_or_make`], but an idle cache does not keep the answer. Most agents list once and then
     /// watch, and new memory for all pods would cost a third of that list.
-    pub fn get_or_make_for_list(&self, mask: &Mask, make: impl FnOnce() -> T) -> T {
+    pub fn get_or_make_if_in_use(&self, mask: &Mask, make: impl FnOnce() -> T) -> T {
         if self.idle.is_idle() {
             self.idle.record_use();
             return make();
@@ -73,6 +72,13 @@ impl<T: Clone> MaskCache<T> {
         // A miss is no use. Otherwise, a caller that finds no room would keep the answers that take it.
         self.idle.record_use();
         Some(answer.clone())
+    }
+
+    pub(super) fn for_each(&self, mut visit: impl FnMut(&T)) {
+        let Some(answers) = self.answers.get().and_then(ArcSwapOption::load_full) else { return };
+        for (_, answer) in answers.iter() {
+            visit(answer);
+        }
     }
 
     /// Keeps an answer whose bytes count in the budget already.
@@ -109,12 +115,6 @@ impl<T> Default for MaskCache<T> {
     }
 }
 
-impl<T> Clone for MaskCache<T> {
-    fn clone(&self) -> Self {
-        Self::default()
-    }
-}
-
 impl<T> fmt::Debug for MaskCache<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MaskCache").finish_non_exhaustive()
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn only_the_second_list_fills_the_cache() {
         let cache = MaskCache::default();
-        let list = |text| cache.get_or_make_for_list(&Mask::All, || Bytes::from(text));
+        let list = |text| cache.get_or_make_if_in_use(&Mask::All, || Bytes::from(text));
         assert_eq!(["1", "2", "3"].map(list), ["1", "2", "2"]);
     }
 
@@ -187,6 +187,5 @@ mod tests {
         assert_eq!(made.get(), MAX_MASKS + 1);
         get(&paths[0]);
         assert_eq!(made.get(), MAX_MASKS + 2);
-        assert!(cache.clone().answers.get().is_none());
     }
 }

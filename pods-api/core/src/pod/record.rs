@@ -17,7 +17,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use pods_api_base::wire::splice::encode_identity;
 use pods_api_base::wire::varint::{
     length_field_len, put_length_field, put_length_head, put_nested, put_varint_field, text_of, values_of,
@@ -38,6 +38,9 @@ pub(crate) const MESSAGE_PREFIX_BYTES: usize = 5;
 
 /// `WatchPodsEvent.type` of ADDED and MODIFIED.
 const EVENT_TYPES: [u64; 2] = [1, 2];
+
+/// Most pods have fewer bytes after a mask, so a buffer of this size rarely has to grow.
+const USUAL_PROJECTION_BYTES: usize = 16 << 10;
 
 /// One pod at one revision.
 pub struct Record {
@@ -209,18 +212,16 @@ impl Record {
         self.buffer.slice(usize::from(self.get_at)..)
     }
 
+    pub(super) fn get_message_bytes(&self) -> &[u8] {
+        &self.buffer[usize::from(self.get_at)..]
+    }
+
     /// Like [`Record::get_message`], with the fields in `mask` only.
     pub fn masked_get_message(&self, mask: &Mask) -> Bytes {
         if mask.is_all() {
             return self.get_message();
         }
-        let mut pod = Vec::new();
-        self.append_projection(mask, &mut pod);
-        let message_len = length_field_len(1, pod.len());
-        let mut message = BytesMut::with_capacity(MESSAGE_PREFIX_BYTES + message_len);
-        put_message_prefix(&mut message, message_len);
-        put_length_field(&mut message, 1, &pod);
-        message.freeze()
+        self.copy(|message| self.append_get_message(mask, message))
     }
 
     /// The encoded core/v1 Pod with the fields in `mask` only.
@@ -228,9 +229,14 @@ impl Record {
         if mask.is_all() {
             return self.pod();
         }
-        let mut pod = Vec::new();
-        self.append_projection(mask, &mut pod);
-        pod.into()
+        self.copy(|pod| self.append_projection(mask, pod))
+    }
+
+    /// Returns what `append` writes of this pod, without spare capacity.
+    fn copy(&self, append: impl FnOnce(&mut Vec<u8>)) -> Bytes {
+        let mut bytes = Vec::with_capacity(self.held_bytes().min(USUAL_PROJECTION_BYTES));
+        append(&mut bytes);
+        bytes.into_boxed_slice().into()
     }
 
     /// Appends the encoded Pod with the fields in `mask` only. If one of them is malformed, appends only the
@@ -270,7 +276,25 @@ impl Record {
             list.extend_from_slice(self.list_element());
             return;
         }
-        let Ok(()) = put_nested(list, 1, |pod| {
+        self.append_field(1, mask, list);
+    }
+
+    /// Appends what [`Record::masked_get_message`] returns.
+    pub(super) fn append_get_message(&self, mask: &Mask, out: &mut Vec<u8>) {
+        put_message(out, |message| self.append_field(1, mask, message));
+    }
+
+    /// Appends an ADDED event of v1alpha1 as a complete gRPC message, with the fields in `mask` only.
+    pub(super) fn append_added_message(&self, mask: &Mask, out: &mut Vec<u8>) {
+        put_message(out, |message| {
+            put_varint_field(message, 1, EVENT_TYPES[0]);
+            self.append_field(2, mask, message);
+        });
+    }
+
+    /// Appends the fields in `mask` as the field `number` of a message.
+    fn append_field(&self, number: u32, mask: &Mask, out: &mut Vec<u8>) {
+        let Ok(()) = put_nested(out, number, |pod| {
             self.append_projection(mask, pod);
             Ok::<_, Infallible>(())
         });
@@ -280,6 +304,10 @@ impl Record {
     /// and length.
     pub fn added_head(&self) -> Bytes {
         self.buffer.slice(..usize::from(self.modified_at))
+    }
+
+    pub(super) fn added_head_bytes(&self) -> &[u8] {
+        &self.buffer[..usize::from(self.modified_at)]
     }
 
     /// Like [`Record::added_head`], for MODIFIED.
@@ -325,6 +353,16 @@ pub(super) fn encode_buffer(pod: &[u8]) -> Vec<u8> {
     buffer
 }
 
+/// Appends a gRPC message whose content `append` writes.
+fn put_message(out: &mut Vec<u8>, append: impl FnOnce(&mut Vec<u8>)) {
+    let prefix_at = out.len();
+    put_message_prefix(out, 0);
+    let content_at = out.len();
+    append(out);
+    let length = out.len() - content_at;
+    put_message_prefix(&mut &mut out[prefix_at..content_at], length);
+}
+
 /// Writes the gRPC prefix of an uncompressed message.
 pub fn put_message_prefix(out: &mut impl BufMut, message_len: usize) {
     out.put_u8(0);
@@ -355,6 +393,12 @@ mod tests {
                 let event: WatchPodsEvent = decode_message(&[head, record.pod()].concat());
                 assert_eq!((event.r#type(), event.pod), (kind, source.pod.clone()));
             }
+
+            // A mask gets the same framing.
+            let mut messages = Vec::new();
+            record.append_added_message(&Mask::All, &mut messages);
+            record.append_get_message(&Mask::All, &mut messages);
+            assert!(messages == [record.added_head(), record.pod(), record.get_message()].concat());
         }
     }
 

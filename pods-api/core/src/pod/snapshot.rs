@@ -142,8 +142,8 @@ impl Snapshot {
     }
 
     /// The answer to ListPods with all pods and the fields in `mask`, as the parts of one gRPC message. The
-    /// first caller encodes it, and all others share it. After a change, only the chunk with the changed pod
-    /// is encoded again. An answer of more than `max_bytes` is deferred.
+    /// first caller encodes it, and all others share it. After a change, only the changed pod is encoded
+    /// again. An answer of more than `max_bytes` is deferred.
     pub fn list(&self, mask: &Mask, max_bytes: usize) -> ListAnswer {
         if let Some(parts) = self.lists.get(mask) {
             return ListAnswer::Complete(parts);
@@ -256,6 +256,7 @@ impl SnapshotCursor {
     pub(crate) fn next_in_pages(
         &mut self,
         layout: PageLayout,
+        mask: &Mask,
         max_bytes: usize,
         spare_bytes: usize,
     ) -> Option<(Bytes, usize)> {
@@ -267,7 +268,7 @@ impl SnapshotCursor {
         // Whether a chunk is sent from pages is decided at its first pod.
         let is_start_of_chunk = self.index == 0;
         if is_start_of_chunk && self.may_get_pages(spare_bytes) {
-            self.pages = self.current_chunk()?.sync_pages(layout);
+            self.pages = self.current_chunk()?.sync_pages(layout, mask);
         }
         let (messages, pods) = self.pages.as_ref()?.run(self.index, max_bytes)?;
         self.index += pods;
@@ -365,7 +366,9 @@ mod tests {
     fn only_repeated_syncs_get_pages_and_only_within_the_limit() {
         let snapshot = Arc::new(snapshot(10, 6_000));
         let has_pages = |spare_bytes| {
-            SnapshotCursor::new(snapshot.clone()).next_in_pages(PageLayout::Added, 0, spare_bytes).is_some()
+            SnapshotCursor::new(snapshot.clone())
+                .next_in_pages(PageLayout::Added, &Mask::All, 0, spare_bytes)
+                .is_some()
         };
         let _stalled = pods_api_base::net::pages::seal(&[vec![0; 300_000]]);
         assert_eq!([1 << 30, 1 << 30, 1 << 30, 0].map(has_pages), [false, false, true, false]);
@@ -374,17 +377,34 @@ mod tests {
     #[test]
     fn sync_has_each_pod_once_with_and_without_pages() {
         let snapshot = Arc::new(snapshot(100, 6_000));
-        let expected = snapshot.iter().map(|record| record.get_message()).collect::<Vec<_>>().concat();
-        for has_pages in [false, false, true] {
-            let mut cursor = SnapshotCursor::new(snapshot.clone());
-            let next = || {
-                let paged = cursor.next_in_pages(PageLayout::Documented, 20_000, 1 << 30);
-                paged.or_else(|| Some((cursor.next()?.get_message(), 1)))
-            };
-            let (parts, pods): (Vec<_>, Vec<_>) = std::iter::from_fn(next).unzip();
-            assert!(parts.concat() == expected, "with pages: {has_pages}");
-            assert_eq!((pods.iter().sum::<usize>(), pods.contains(&3)), (100, has_pages), "{pods:?}");
+        for mask in [Mask::All, Mask::parse("metadata,spec").unwrap(), Mask::parse("metadata.name").unwrap()]
+        {
+            let expected: Vec<_> = snapshot.iter().map(|record| record.masked_get_message(&mask)).collect();
+            for has_pages in [false, false, true] {
+                let mut cursor = SnapshotCursor::new(snapshot.clone());
+                let next = || {
+                    let paged = cursor.next_in_pages(PageLayout::Documented, &mask, 20_000, 1 << 30);
+                    paged.or_else(|| Some((cursor.next()?.masked_get_message(&mask), 1)))
+                };
+                let (parts, pods): (Vec<_>, Vec<_>) = std::iter::from_fn(next).unzip();
+                assert!(parts.concat() == expected.concat(), "{mask}, with pages: {has_pages}");
+                assert_eq!((pods.iter().sum::<usize>(), pods.len() < 100), (100, has_pages), "{pods:?}");
+            }
         }
+    }
+
+    #[test]
+    fn single_sync_with_a_mask_keeps_no_copy_and_later_ones_keep_none_for_long() {
+        let budget = CacheBudget::for_this_test();
+        let snapshot = Arc::new(snapshot(10, 6_000));
+        let mask = Mask::parse("metadata,spec").unwrap();
+        let used_after_sync = |()| {
+            SnapshotCursor::new(snapshot.clone()).next_in_pages(PageLayout::Added, &mask, 0, 1 << 30);
+            budget.used_bytes() > 0
+        };
+        assert_eq!([(); 3].map(used_after_sync), [false, false, true]);
+        (0..IDLE_SWEEPS).for_each(|_| snapshot.sweep());
+        assert_eq!(budget.used_bytes(), 0);
     }
 
     #[test]

@@ -72,14 +72,16 @@ impl WatchStart {
         let cache = self.cache.as_ref();
         match &mut self.content {
             StartContent::Pods(pods, deleted) => {
-                // Only a watch of all pods with all fields can send the joined messages of the snapshot.
-                if cache.is_none() && selector.is_none() {
+                // Only a watch of all pods can send the joined messages of the snapshot.
+                if selector.is_none() {
                     let layout = match view.contract() {
                         Contract::V1alpha1 => PageLayout::Added,
                         Contract::Documented => PageLayout::Documented,
                     };
                     let spare_bytes = hub.max_pinned_bytes / PAGES_SHARE_OF_LIMIT;
-                    if let Some((messages, count)) = pods.next_in_pages(layout, max_bytes, spare_bytes) {
+                    if let Some((messages, count)) =
+                        pods.next_in_pages(layout, view.mask(), max_bytes, spare_bytes)
+                    {
                         return Some((EventMessage::new(Bytes::new(), messages), count));
                     }
                 }

@@ -88,10 +88,22 @@ impl View {
     /// Returns the message for a change, for clients whose selector does not make it another event. `None` if
     /// no field of this view has changed.
     pub(super) fn event(&self, change: &PodChange) -> Option<EventMessage> {
-        if self.hides(change) {
+        let revision = Some(change.revision());
+        let Some(old) = change.replaced().filter(|_| !self.mask.is_all()) else {
+            return if self.hides(change) {
+                None
+            } else {
+                Some(self.message(change.kind(), change, revision))
+            };
+        };
+
+        // The comparison and the message share one projection of the new state.
+        let pod = change.record().projection(&self.mask);
+        if pod == old.projection(&self.mask) {
             return None;
         }
-        Some(self.message(change.kind(), change, Some(change.revision())))
+        let revision = if self.has_revisions { revision } else { None };
+        Some(EventMessage::encode(self.contract, EventType::Modified, &pod, revision))
     }
 
     /// Whether a change modifies no field of this view.
@@ -133,7 +145,7 @@ impl View {
     fn state(&self, event_type: EventType, record: &Record, revision: Option<Revision>) -> EventMessage {
         match (self.contract, event_type) {
             _ if !self.mask.is_all() => {
-                EventMessage::encode(self.contract, event_type, &self.projection(record), revision)
+                EventMessage::encode(self.contract, event_type, &record.projection(&self.mask), revision)
             }
             _ if revision.is_some() => {
                 EventMessage::with_shared_pod(self.contract, event_type, record.pod(), revision)
@@ -142,13 +154,6 @@ impl View {
             (Contract::V1alpha1, _) => EventMessage::new(record.modified_head(), record.pod()),
             (Contract::Documented, _) => EventMessage::new(Bytes::new(), record.get_message()),
         }
-    }
-
-    /// Encodes the selected fields of a pod.
-    fn projection(&self, record: &Record) -> Vec<u8> {
-        let mut pod = Vec::new();
-        record.append_projection(&self.mask, &mut pod);
-        pod
     }
 
     /// Returns the message for a pod that the client must remove. `record` is the pod's last state, and
@@ -193,6 +198,6 @@ impl View {
     /// Whether two states of a pod have the same values in all fields of this view.
     pub(super) fn is_same(&self, old: &Record, new: &Record) -> bool {
         old.pod_bytes() == new.pod_bytes()
-            || (!self.mask.is_all() && self.projection(old) == self.projection(new))
+            || (!self.mask.is_all() && old.projection(&self.mask) == new.projection(&self.mask))
     }
 }

@@ -82,7 +82,7 @@ impl PodFormat {
             }
             Form::Metadata => self.put_metadata(pod, out),
             Form::Table => self.put_row(pod, out),
-            Form::Protobuf => EncodedPod::new(pod, &self.visible).put_item(out),
+            Form::Protobuf => EncodedPod::listed(pod, &self.visible).put_item(out),
         }
     }
 
@@ -167,7 +167,7 @@ impl PodFormat {
     /// The number of bytes that [`PodFormat::put_item`] appends in the form [`Form::Protobuf`].
     fn protobuf_item_len(&self, pod: &ServedPod) -> usize {
         let mirror = self.mirror(pod);
-        EncodedPod::new(mirror.as_ref().unwrap_or(pod), &self.visible).item_len()
+        EncodedPod::listed(mirror.as_ref().unwrap_or(pod), &self.visible).item_len()
     }
 
     /// The pod as a mirror. `None` if it is not static, or this format shows no mirrors.

@@ -3,11 +3,9 @@
 //! An object is in an envelope that names its type: a magic number, and then a `runtime.Unknown`. An event of
 //! a watch is its length, and then a `WatchEvent` that contains such an object.
 
-use bytes::{Buf as _, Bytes};
-use pods_api_base::wire::varint::{
-    length_field_len, put_length_field, put_length_head, put_varint_field, valid_fields,
-};
-use pods_api_base::wire::{Mask, encode_pod, number, parse_json};
+use bytes::Bytes;
+use pods_api_base::wire::varint::{length_field_len, put_length_field, put_length_head, put_varint_field};
+use pods_api_base::wire::{Mask, encode_pod, parse_json};
 use pods_api_core::pod::Revision;
 
 use super::served_pod::ServedPod;
@@ -28,11 +26,12 @@ pub(super) struct EncodedPod {
 
 impl EncodedPod {
     pub(super) fn new(pod: &ServedPod, visible: &Mask) -> Self {
-        let mut rest = pod.record.projection(visible);
-        let stored_metadata = valid_fields(&rest).next().filter(|field| field.number == number::POD_METADATA);
-        let skipped = stored_metadata.map_or(0, |field| field.raw.len());
-        rest.advance(skipped);
-        Self { metadata: pod.encoded_metadata(visible), rest }
+        Self { metadata: pod.encoded_metadata(visible), rest: pod.encoded_rest(visible) }
+    }
+
+    /// The same fields for an item of a list.
+    pub(super) fn listed(pod: &ServedPod, visible: &Mask) -> Self {
+        Self { metadata: pod.encoded_metadata(visible), rest: pod.listed_rest(visible) }
     }
 
     /// The pod in an envelope.

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Once};
 
 use bytes::Bytes;
-use pods_api_base::wire::{Mask, OmittedFields};
+use pods_api_base::wire::varint::valid_fields;
+use pods_api_base::wire::{Mask, OmittedFields, number};
 use pods_api_core::pod::{MaskCache, NodeUid, Record, Revision};
 
 use super::metadata::served_metadata;
@@ -18,8 +19,10 @@ pub(crate) struct ServedPod {
     owner: Option<NodeUid>,
     /// The JSON by the fields that callers may see, for each [`Dialect`].
     json: [MaskCache<PodJson>; 2],
-    /// The metadata as protobuf, by the same fields. The rest of a pod is sent as it is stored.
+    /// The metadata as protobuf, by the same fields.
     encoded_metadata: MaskCache<Bytes>,
+    /// The fields after it, by the same fields. Those of a whole pod are sent as they are stored.
+    encoded_rest: MaskCache<Bytes>,
     /// Logs the fields that the JSON lacks, once for this state of the pod.
     warning: Once,
 }
@@ -32,6 +35,7 @@ impl ServedPod {
             owner: None,
             json: Default::default(),
             encoded_metadata: MaskCache::default(),
+            encoded_rest: MaskCache::default(),
             warning: Once::new(),
         }
     }
@@ -51,7 +55,7 @@ impl ServedPod {
 
     /// The same text as an item of a list.
     pub(crate) fn listed_json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
-        self.json[dialect as usize].get_or_make_for_list(visible, || self.to_json(visible, dialect))
+        self.json[dialect as usize].get_or_make_if_in_use(visible, || self.to_json(visible, dialect))
     }
 
     fn to_json(&self, visible: &Mask, dialect: Dialect) -> PodJson {
@@ -69,13 +73,9 @@ impl ServedPod {
 
     /// Evicts the encodings that have become idle. Returns whether there were any.
     pub(crate) fn sweep(&self) -> bool {
-        let mut has_evicted = self.encoded_metadata.sweep();
-        for json in &self.json {
-            if json.sweep() {
-                has_evicted = true;
-            }
-        }
-        has_evicted
+        let [json, kubelet_json] = &self.json;
+        [self.encoded_metadata.sweep(), self.encoded_rest.sweep(), json.sweep(), kubelet_json.sweep()]
+            .contains(&true)
     }
 
     /// An encoded pod that has only the metadata in `visible`.
@@ -84,4 +84,31 @@ impl ServedPod {
             served_metadata(&self.record, self.revision, visible, Dialect::ApiServer, self.owner.as_ref())
         })
     }
+
+    /// The fields in `visible` that follow the metadata, as protobuf. Only the second call keeps them.
+    pub(crate) fn encoded_rest(&self, visible: &Mask) -> Bytes {
+        if visible.is_all() {
+            return after_metadata(&self.record.pod());
+        }
+        self.encoded_rest.get_or_make_if_in_use(visible, || self.copy_rest(visible))
+    }
+
+    /// The same bytes for a list, which needs them twice: first for its length.
+    pub(crate) fn listed_rest(&self, visible: &Mask) -> Bytes {
+        if visible.is_all() {
+            return after_metadata(&self.record.pod());
+        }
+        self.encoded_rest.get_or_make(visible, || self.copy_rest(visible))
+    }
+
+    fn copy_rest(&self, visible: &Mask) -> Bytes {
+        // A slice would keep the metadata in memory, too.
+        Bytes::copy_from_slice(&after_metadata(&self.record.projection(visible)))
+    }
+}
+
+/// Removes the metadata from an encoded pod, whose first field it is.
+fn after_metadata(pod: &Bytes) -> Bytes {
+    let metadata = valid_fields(pod).next().filter(|field| field.number == number::POD_METADATA);
+    pod.slice(metadata.map_or(0, |field| field.raw.len())..)
 }
