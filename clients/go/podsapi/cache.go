@@ -24,7 +24,8 @@ import (
 // [Options.KeepDeleted].
 //
 // Each state of a pod has its own resource version, such as "pods-api-17". Compare versions only for equality, and only
-// within one process. No API server accepts them, so to change a pod, use a patch.
+// within one process. No API server accepts them, so to change a pod, use a patch. A pod that is unchanged after a
+// restart of the server keeps its version.
 type Cache struct {
 	// Guards the other fields. The watches write them, and handlers take changes from their queues.
 	mutex  sync.RWMutex
@@ -52,6 +53,7 @@ func (h health) endsHandlers() bool {
 }
 
 // StartCache starts a cache, which follows the server until ctx ends. It is empty at first: see [Cache.WaitForSync].
+// Start one cache for the whole agent.
 func StartCache(ctx context.Context, options Options) *Cache {
 	return StartFilteredCache(ctx, options, Selector{})
 }
@@ -141,6 +143,9 @@ func (c *Cache) ByName(namespace, name string) (Match, bool) {
 
 // ByContainerID finds a pod and its container by the whole ID, with or without a scheme such as "containerd://". It also
 // finds the last 32 former containers that the cache has seen in each pod. A [ContainerCache] also finds sandboxes.
+//
+// A pod's status has only the last two runs of a container, so the cache knows no earlier ones from before its start.
+// For the first 12 digits of an ID, use [ContainerCache.ByID].
 func (c *Cache) ByContainerID(id string) (Match, bool) {
 	c.mutex.RLock()
 	defer c.mutex.RUnlock()
@@ -164,6 +169,15 @@ func (c *Cache) ByIP(ip netip.Addr) (Match, bool) {
 // The match has the ID of the run that has written the file, if the cache has seen that run in the pod's status. There is
 // one exception: the kubelet can begin to count a container's logs from zero again, as in a new sandbox. The path of a file
 // can then give the ID of another run, and only that of a link gives the right one.
+//
+// The container ID depends on the form of the path:
+//
+//   - /var/log/pods/NAMESPACE_POD_UID/CONTAINER/2.log, also rotated, as in 2.log.20270105-131800.gz, gives that of the
+//     run with the restart count 2. It is empty if the cache has not seen that run.
+//   - /var/log/containers/POD_NAMESPACE_CONTAINER-ID.log gives the one in the file name. If the cache has not seen it,
+//     no pod is found.
+//   - For such a link whose name the kubelet has cut at 255 bytes, it is empty, unless 12 digits are left. If the name
+//     fits several pods, none is found.
 func (c *Cache) ByLogPath(path string) (Match, bool) {
 	log, ok := parseLogPath(path)
 	if !ok {

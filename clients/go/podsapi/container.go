@@ -42,8 +42,8 @@ type ContainerMatch struct {
 // Image returns the container's image, as the pod's spec names it. It is empty for a sandbox, and until the container has its
 // name.
 //
-// After "kubectl set image", the old container keeps its image, because the runtime reports it. containerd 1.6 does not,
-// so there each container has the image that is in the spec now.
+// After "kubectl set image", the old container keeps its image, if the runtime reports it. containerd 2 and some
+// builds of 1.7 do. containerd 1.6 does not, so there each container has the image that is in the spec now.
 func (m ContainerMatch) Image() string {
 	if m.Container == nil || m.Container.Name == "" {
 		return ""

@@ -23,6 +23,9 @@ var ErrNoContainers = status.Error(codes.Unimplemented,
 //
 // A cgroup ID and a container ID are found for at least a minute after the container's removal. The kernel reuses the inodes of
 // namespaces, so these are found only while the container's first process runs, and not while the cache is stale.
+//
+// A removed container is found only while the cache still has its pod. If a process leaves its namespace, the server
+// notices that within 30 seconds, or within two for a privileged container.
 type ContainerCache struct {
 	pods *Cache
 	// It is nil in a fake cache.

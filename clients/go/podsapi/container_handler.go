@@ -18,6 +18,8 @@ type ContainerHandler struct {
 
 // Handle is like [Cache.Handle]: it calls OnUpdate for each container, and then the handler's function for each change.
 // A slow handler skips states that are over, and containers that have come and gone in the meantime.
+//
+// Each running container has its PID, for agents that enter its namespaces.
 func (c *ContainerCache) Handle(ctx context.Context, handler ContainerHandler) error {
 	q := &containerQueue{waiting: map[string]*Container{}, known: map[string]bool{}, filled: make(chan struct{}, 1)}
 	c.update(func() {

@@ -22,6 +22,10 @@
 // misses some changes, such as new labels, so the cache reads all pods again at least every 30 seconds. The calls of a
 // client fail with [ErrUnsupported], and namespaces and the Node are not known.
 //
+// Selectors work, because the library applies them itself. Labels and deletions can be 30 seconds late. A kubelet that
+// restarts while the API server is unreachable can list only static pods. The cache then keeps its other pods, and is
+// stale until the kubelet lists a pod of the API server again.
+//
 // # Errors
 //
 // Errors of the server have a gRPC code, which [google.golang.org/grpc/status.Code] returns. A refusal is an error that

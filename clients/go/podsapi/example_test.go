@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"net/netip"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -41,6 +42,56 @@ func ExampleCache_Handle() {
 		OnDelete: func(pod *corev1.Pod) { fmt.Println("deleted", pod.Name) },
 	})
 	log.Fatal(err)
+}
+
+// A node-local load balancer computes its backends after each change, in a handler. This also works in an outage of the
+// API server, which does not make the cache stale: see [podsapi.Client.ReadinessCanBeOutdated].
+func ExampleCache_List() {
+	newPod := func(ip string, ready corev1.ConditionStatus, deletion *metav1.Time) *corev1.Pod {
+		return &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: ip, DeletionTimestamp: deletion},
+			Status:     corev1.PodStatus{PodIP: ip, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}}},
+		}
+	}
+	// On a node, this is StartFilteredCache with the label selector of the backends.
+	pods, _ := podsapi.NewFakeCache(
+		newPod("10.0.0.1", corev1.ConditionTrue, nil),
+		newPod("10.0.0.2", corev1.ConditionFalse, nil),
+		newPod("10.0.0.3", corev1.ConditionTrue, &metav1.Time{}),
+	)
+
+	var backends []string
+	for _, pod := range pods.List() {
+		ready := slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+			return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+		})
+		if ready && pod.DeletionTimestamp == nil && pod.Status.PodIP != "" {
+			backends = append(backends, pod.Status.PodIP)
+		}
+	}
+	fmt.Println(backends)
+	// Output: [10.0.0.1]
+}
+
+// A log shipper finds the container and the tenant of a log.
+func ExampleCache_ByLogPath() {
+	// On a node, this is StartCache with the option Namespaces.
+	pods, writer := podsapi.NewFakeCache(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "1"}})
+	writer.PutNamespace(podsapi.Object{Name: "shop", Labels: map[string]string{"tenant": "a"}})
+
+	found, ok := pods.ByLogPath("/var/log/pods/shop_web_1/main/0.log")
+	if !ok {
+		fmt.Println("the pod is not known")
+		return
+	}
+	namespace, err := pods.NamespaceOf(found.Pod)
+	if err != nil {
+		// Do not route such a line as one without a tenant.
+		fmt.Println(err)
+		return
+	}
+	fmt.Println(found.Pod.Name, found.ContainerName, namespace.Labels["tenant"])
+	// Output: web main a
 }
 
 // A unit test needs no server. The cache still finds a deleted pod for two minutes, and says that it was deleted.

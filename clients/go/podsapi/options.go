@@ -22,6 +22,9 @@ type Options struct {
 	// Fields is a field mask: the paths of the fields to get, such as "metadata.labels". The default is whole pods.
 	// Name, namespace and UID are always included. A cache adds what the functions of this package need, which leaves
 	// room for 45 paths.
+	//
+	// Name each field that your own code reads, because a missing one just looks empty. A cache adds the pod's labels,
+	// owners, IPs and phase, and the name, image, IDs and restart count of each container.
 	Fields []string
 	// Logger gets a warning when a cache loses its watch. The default is [slog.Default].
 	Logger *slog.Logger
@@ -31,8 +34,13 @@ type Options struct {
 	Node bool
 	// KeepDeleted is how long a cache still finds a deleted pod. The default is two minutes, and a negative value means
 	// not at all. A new cache also gets the pods that the server still has as deleted ones.
+	//
+	// An agent that can fall further behind, such as a log shipper with a slow backend, raises this time. No handler is
+	// called for the deleted pods that a new cache gets. A released pod IP is found for at most a minute, whatever this
+	// time is. Zero means the default.
 	KeepDeleted time.Duration
 	// MaxDeleted is the most deleted pods that a cache keeps. It evicts the oldest ones first. The default is 4,096.
+	// Zero means the default.
 	MaxDeleted int
 }
 

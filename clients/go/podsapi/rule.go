@@ -16,6 +16,20 @@ import (
 var ErrHiddenFields = errors.New("the access rule hides fields")
 
 // An Index is an index of a [Cache] that needs more fields than the UID.
+//
+// An index works only if the agent's access rule shows these fields:
+//
+//   - The name needs metadata.name and metadata.namespace. If the rule shows metadata.deletionTimestamp, the index uses
+//     it to choose between two pods of one name.
+//   - The container ID needs status.containerStatuses.containerID. If the rule shows the rest of the container
+//     statuses, the index uses it for names, and for init, ephemeral and former containers.
+//   - The pod IP needs status.podIPs, spec.hostNetwork and status.phase. If the rule shows them, the index also uses
+//     metadata.deletionTimestamp, and the container statuses and conditions to recognize a pod that has finished or
+//     lost its sandbox.
+//   - [Cache.OwnerOfIP] needs the same as the pod IP, and status.conditions. Its own error names the fields.
+//
+// The cache also logs a warning if the rule hides another field that the library needs. Without
+// metadata.ownerReferences, for example, [Workload] names the pod itself.
 type Index string
 
 // The indexes of [Cache.ByName], [Cache.ByContainerID] and [Cache.ByIP].

@@ -25,7 +25,8 @@ use crate::{Change, Error, Index, LogPath, Match, Options, Pod, PodExt as _, Sta
 /// minutes: see [`Options::keep_deleted`].
 ///
 /// Each state of a pod has its own resource version, such as `pods-api-17`. Compare versions only for
-/// equality, and only within one process. No API server accepts them, so to change a pod, use a patch.
+/// equality, and only within one process. No API server accepts them, so to change a pod, use a patch. A
+/// pod that is unchanged after a restart of the server keeps its version.
 #[derive(Debug, Clone)]
 pub struct Cache {
     pub(crate) state: Arc<SharedState>,
@@ -57,7 +58,7 @@ pub struct Changes {
 
 impl Cache {
     /// Starts a cache, which follows the server until all its clones and streams are dropped. It is empty at
-    /// first: see [`wait_for_sync`](Self::wait_for_sync).
+    /// first: see [`wait_for_sync`](Self::wait_for_sync). Start one cache for the whole agent.
     ///
     /// # Panics
     ///
@@ -141,6 +142,10 @@ impl Cache {
     ///
     /// Also finds the last 32 former containers that the cache has seen in each pod. A
     /// [`ContainerCache`](crate::ContainerCache) also finds sandboxes.
+    ///
+    /// A pod's status has only the last two runs of a container, so the cache knows no earlier ones from
+    /// before its start. For the first 12 digits of an ID, use
+    /// [`ContainerCache::by_id`](crate::ContainerCache::by_id).
     pub fn by_container_id(&self, id: &str) -> Option<Match> {
         self.state.read().store.by_container_id(id, now())
     }
@@ -185,6 +190,44 @@ impl Cache {
     /// There is one exception: the kubelet can begin to count a container's logs from zero again, as in a new
     /// sandbox. The path of a file can then give the ID of another run, and only that of a link gives the
     /// right one.
+    ///
+    /// The container ID depends on the form of the path:
+    ///
+    /// - `/var/log/pods/NAMESPACE_POD_UID/CONTAINER/2.log`, also rotated, as in `2.log.20270105-131800.gz`,
+    ///   gives that of the run with the restart count 2. It is `None` if the cache has not seen that run.
+    /// - `/var/log/containers/POD_NAMESPACE_CONTAINER-ID.log` gives the one in the file name. If the cache
+    ///   has not seen it, no pod is found.
+    /// - For such a link whose name the kubelet has cut at 255 bytes, it is `None`, unless 12 digits are
+    ///   left. If the name fits several pods, none is found.
+    ///
+    /// # Examples
+    ///
+    /// A log shipper finds the container and the tenant of a log:
+    ///
+    /// ```
+    /// use pods_api_client::fake::{self, PodBuilder};
+    /// use pods_api_client::{Cache, ObjectMetadata, PodExt as _};
+    ///
+    /// fn describe(pods: &Cache, path: &str) -> Option<String> {
+    ///     let found = pods.by_log_path(path)?;
+    ///     let container = found.container_name.as_deref()?;
+    ///     let (kind, workload) = found.pod.workload();
+    ///     let tenant = match pods.namespace_of(&found.pod) {
+    ///         Ok(namespace) => namespace.labels.get("tenant").map_or("none", String::as_str).to_owned(),
+    ///         Err(not_known) => not_known.to_string(),
+    ///     };
+    ///     Some(format!("{kind}/{workload}, container {container}, tenant {tenant}"))
+    /// }
+    ///
+    /// // On a node, this is `Cache::start(Options::default().with_namespaces())`.
+    /// let (pods, writer) = fake::cache([PodBuilder::new("shop", "web").uid("1").build()]);
+    /// let path = "/var/log/pods/shop_web_1/main/0.log";
+    /// assert!(describe(&pods, path).unwrap().contains("tenant not known"));
+    ///
+    /// let labels = [("tenant".into(), "a".into())].into();
+    /// writer.put_namespace(ObjectMetadata { name: "shop".into(), labels, ..Default::default() });
+    /// assert_eq!(describe(&pods, path).unwrap(), "Pod/web, container main, tenant a");
+    /// ```
     pub fn by_log_path(&self, path: &str) -> Option<Match> {
         let log = LogPath::parse(path)?;
         self.state.read().store.by_log_path(log, now())

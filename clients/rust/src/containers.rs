@@ -30,6 +30,9 @@ use crate::{Cache, Client, Container, Error, Options, Pod, cache};
 /// A cgroup ID and a container ID are found for at least a minute after the container's removal. The kernel
 /// reuses the inodes of namespaces, so these are found only while the container's first process runs, and not
 /// while the cache is stale.
+///
+/// A removed container is found only while the cache still has its pod. If a process leaves its namespace,
+/// the server notices that within 30 seconds, or within two for a privileged container.
 #[derive(Debug, Clone)]
 pub struct ContainerCache {
     pods: Cache,
@@ -62,8 +65,9 @@ impl ContainerMatch {
     /// The container's image, as the pod's spec names it. `None` for a sandbox, and until the container has
     /// its name.
     ///
-    /// After `kubectl set image`, the old container keeps its image, because the runtime reports it.
-    /// containerd 1.6 does not, so there each container has the image that is in the spec now.
+    /// After `kubectl set image`, the old container keeps its image, if the runtime reports it. containerd 2
+    /// and some builds of 1.7 do. containerd 1.6 does not, so there each container has the image that is in
+    /// the spec now.
     pub fn image(&self) -> Option<&str> {
         let container = self.container.as_ref()?;
         if container.image.is_empty() {
@@ -137,6 +141,8 @@ impl ContainerCache {
     }
 
     /// Returns a stream with [`ContainerChange::Updated`] for each container, and then with the changes.
+    ///
+    /// Each running container has its PID, for agents that enter its namespaces.
     pub fn changes(&self) -> ContainerChanges {
         ContainerChanges::new(self.clone())
     }

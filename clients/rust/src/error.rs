@@ -60,6 +60,25 @@ pub enum Error {
     MetadataStale(Arc<str>),
     /// The cache does not have a namespace, the Node or the cluster's UID. The text says why. An object that is
     /// not known can have any labels, so do not treat it as one without labels.
+    ///
+    /// An object is not known in these cases:
+    ///
+    /// - The agent's access rule restricts it in any way, and does not name the method `metadata`.
+    /// - The server may not list that kind, or has never reached the API server. With the kubelet's
+    ///   credentials, it has the Node, but neither namespaces nor the cluster's UID. To get them, install the
+    ///   chart, or give the server a `--kubeconfig` that may list and watch namespaces.
+    /// - The server is the kubelet.
+    /// - The pod is new, and the API server has not answered yet. That usually takes a moment, but lasts as
+    ///   long as the server's requests fail. [`Changes`](crate::Changes) waits for the namespace, but a read
+    ///   does not.
+    /// - The server's first consistent list of namespaces has failed, as it does while etcd is down. The
+    ///   first sync then has the namespaces by name, but [`Cache::namespace_of`](crate::Cache::namespace_of)
+    ///   needs an answer that the server has saved, or a later read that succeeds.
+    /// - The pod's namespace was already deleted when the server asked, for example because no agent had
+    ///   asked for namespaces before.
+    ///
+    /// After a refusal by the access rule or by the API server, the cache also drops the objects that it had.
+    /// In an outage of the API server, the objects keep their last state.
     #[error("not known: {0}")]
     NotKnown(Arc<str>),
     /// The cache does not follow the server, for this reason. See

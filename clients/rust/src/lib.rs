@@ -31,12 +31,20 @@
 //!   selects the version of Kubernetes with a feature of that crate.
 //! - `json` adds `to_json`, which returns the JSON of the Kubernetes API.
 //!
+//! A converted pod equals the one that kube-rs gets from the API server, but for the differences of all pods
+//! from pods-api, which `docs/concepts/pod-status.md` in its repository lists. Fields that a field mask or an
+//! access rule removes are `None` or empty.
+//!
 //! # At the kubelet
 //!
 //! On a node without pods-api, a cache uses the kubelet's own Pods API. The kubelet ignores
 //! [`Options::fields`]. Its watch misses some changes, such as new labels, so the cache reads all pods again
 //! at least every 30 seconds. The calls of a client fail with [`Error::Unsupported`], and namespaces and the
 //! Node are not known.
+//!
+//! Selectors work, because the library applies them itself. Labels and deletions can be 30 seconds late. A
+//! kubelet that restarts while the API server is unreachable can list only static pods. The cache then keeps
+//! its other pods, and is stale until the kubelet lists a pod of the API server again.
 
 #![forbid(unsafe_code)]
 

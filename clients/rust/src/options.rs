@@ -40,6 +40,9 @@ impl Options {
     ///
     /// Name, namespace and UID are always included. A cache adds what the functions of this crate need,
     /// which leaves room for 45 paths.
+    ///
+    /// Name each field that your own code reads, because a missing one just looks empty. A cache adds the
+    /// pod's labels, owners, IPs and phase, and the name, image, IDs and restart count of each container.
     pub fn fields(self, paths: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let mask = paths.into_iter().map(Into::into).collect::<Vec<String>>().join(",");
         let mask = Some(mask).filter(|mask| !matches!(mask.trim(), "" | "*"));
@@ -72,11 +75,16 @@ impl Options {
 
     /// Sets how long a cache still finds a deleted pod. The default is two minutes. A new cache also gets
     /// the pods that the server still has as deleted ones.
+    ///
+    /// An agent that can fall further behind, such as a log shipper with a slow backend, raises this time.
+    /// The deleted pods that a new cache gets cause no change. A released pod IP is found for at most a
+    /// minute, whatever this time is. With zero, no deleted pod is found.
     pub fn keep_deleted(self, time: Duration) -> Self {
         Self { retention: Retention { time, ..self.retention }, ..self }
     }
 
     /// Sets the most deleted pods that a cache keeps. It evicts the oldest ones first. The default is 4,096.
+    /// With zero, it keeps none.
     pub fn max_deleted(self, pods: usize) -> Self {
         Self { retention: Retention { pods, ..self.retention }, ..self }
     }

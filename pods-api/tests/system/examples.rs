@@ -252,8 +252,6 @@ fn quotes_in_the_documentation_are_lines_of_the_programs() {
                 "go/main.go",
                 "go/address/main.go",
                 "go/address/main_test.go",
-                "go/backends/main.go",
-                "go/ipset/main.go",
                 "go/lookup/main.go",
                 "../../clients/go/podsapi/example_test.go",
                 "../shipper/main.go",
@@ -264,7 +262,7 @@ fn quotes_in_the_documentation_are_lines_of_the_programs() {
         ("python", &["python/label.py"]),
         (
             "rust",
-            &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs", "rust/src/bin/log.rs"],
+            &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs"],
         ),
     ];
     for (language, files) in programs {
