@@ -32,9 +32,10 @@ struct Page {
 }
 
 impl Page {
-    /// Returns the pages at the top level, in `docs/`, and beside the example clients.
+    /// Returns the pages at the top level, in `docs/`, and those beside the code that the manual links.
     fn all() -> Vec<Self> {
-        let pages = ["", "examples/clients"].into_iter().flat_map(pages_in).chain(manual_pages());
+        let directories = ["", "examples/clients", "examples/shipper", "pods-api/core/src/pod/status"];
+        let pages = directories.into_iter().flat_map(pages_in).chain(manual_pages());
         pages.map(|path| Self { text: fs::read_to_string(&path).unwrap(), path }).collect()
     }
 

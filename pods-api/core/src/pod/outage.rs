@@ -5,6 +5,17 @@
 //! begins and ends. Each decision about such a pod also plans its probes. The `readiness` thread gets them in
 //! an [`OutageReport`], runs them, and sends back each outcome. [`tally`] turns the outcomes into results,
 //! which are evidence for the next decision. The store's thread owns this state. No I/O and no clock.
+//!
+//! Readiness can still be wrong in some rare cases:
+//!
+//! - **A probe of another `host` than the pod IP stays frozen.** A `hostNetwork` pod may also name
+//!   `localhost` or a loopback IP.
+//! - **If the node was `NotReady` before its kubelet died, the probes begin up to ten minutes late**, because
+//!   the node controller then marks no pod.
+//! - **A pod that closes each connection keeps its readiness**, if it does so before the first successful
+//!   probe of this server.
+//! - **A full etcd is not noticed at all.** The kubelet cannot write its reports, but the API server keeps
+//!   answering reads.
 
 mod node;
 mod stage;

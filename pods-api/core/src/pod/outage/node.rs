@@ -3,6 +3,9 @@
 //! The node controller marks only the pods that were ready, and a mark can outlast its cause. So only the
 //! Node shows whether the kubelet is cut off. The server may get its Node but not watch it, so the source
 //! `apiserver` polls it, for as long as the [`OutageReport`](super::OutageReport) asks for that.
+//!
+//! It gets the Node about every ten seconds while the API server shows a sign that the kubelet is cut off:
+//! the node controller has marked a pod as not ready, or no pod of the node is ready.
 
 use std::collections::BTreeMap;
 

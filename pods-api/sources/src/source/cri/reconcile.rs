@@ -3,6 +3,10 @@
 //! One task on the `runtime` thread owns all state. It lists everything once a second, or every 30 seconds
 //! while an event stream is open or [the kernel watches a quiet node](super::relist). While no runtime
 //! answers, all pods keep their last state, except that the ends of containers come from the kernel.
+//!
+//! A runtime sends no events with CRI-O's defaults, for example. The kernel watches a quiet node only with
+//! cgroup v2. On a machine without a kubelet, a limit that was set with `crictl update` can take ten minutes
+//! to appear.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};

@@ -3,6 +3,8 @@
 //! The kernel reports each new cgroup and each exit. So while it watches all running containers and the node
 //! is quiet, a relist would find nothing. What the kernel cannot report follows some news, or concerns a
 //! container that is yet to start: a start error can come before the container has a cgroup.
+//!
+//! A node is quiet if no pod has changed for ten seconds, and no container is waiting to start.
 
 use std::time::{Duration, Instant};
 

@@ -13,6 +13,9 @@ use super::{CriClient, CriError, call};
 /// The runtime handlers that are known to run a container's processes on the host's kernel. The empty one is
 /// the runtime's default. With gVisor or Kata, a process on the host stands for the container, and has its
 /// own exit code.
+///
+/// So the server takes the code from the kernel only with one of these handlers. When such a process of
+/// another handler exits, it asks the runtime for the container's exit code.
 pub(super) const HOST_HANDLERS: [&str; 6] = ["", "runc", "crun", "youki", "nvidia", "nvidia-cdi"];
 /// How the names of containerd's shims for such handlers begin.
 const HOST_SHIM: &str = "io.containerd.runc.";

@@ -3,6 +3,12 @@
 //!
 //! An exit with a code is a fact at once. An empty cgroup is only a hint, because the runtime soon has the
 //! code. It becomes a fact if the runtime does not answer.
+//!
+//! If the runtime is unreachable or the call times out, the container gets the reason
+//! `ContainerStatusUnknown` and the exit code 137, as the kubelet shows a container that it cannot find. The
+//! same applies to a container that was removed before any source reported its exit. The real exit replaces
+//! these values when it becomes known. The server misses such an exit if the server itself started while the
+//! runtime was down, and can miss it if the node has only cgroup v1.
 
 use std::time::{Instant, SystemTime};
 

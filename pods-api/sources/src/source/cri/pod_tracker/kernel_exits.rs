@@ -3,6 +3,13 @@
 //! The runtime names the first process of each running container, and the kernel reports how that process
 //! ends. The runtime can correct the code. That says nothing about other containers: a runtime makes up a
 //! code when the process that waits for the container is killed.
+//!
+//! If the runtime has another code, the server shows that one, and `doctor` counts the exit as contradicted.
+//! If the runtime still shows the container as running after five seconds, the exit stays, and `doctor` says
+//! that the runtime was late.
+//!
+//! The server gets no exit code from the kernel without eBPF, or with cgroup v1 alone. The kernel then
+//! reports only that a cgroup is empty, and the server asks the runtime.
 
 use std::time::{Instant, SystemTime};
 
