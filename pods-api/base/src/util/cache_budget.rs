@@ -8,6 +8,15 @@
 //! The budget is global, because the memory limit is that of the process. The control thread sets its limit,
 //! and any thread takes and returns room. All accesses are relaxed, because no other memory depends on the
 //! numbers.
+//!
+//! Each field mask, and the JSON form, can need one more copy of all pods. A limit for the number of copies
+//! would therefore limit no bytes. The budget needs no order of eviction, and no cache knows another one. The
+//! price is that the first callers keep the room. The answers for the same pods are evicted together, once
+//! none of them is used.
+//!
+//! An answer to `ListPods` begins with its length. Without room, a call with a wide mask encodes each chunk
+//! twice: once for the length, and once when the client is ready for it. The budget is set again each second
+//! while a cache has entries. If it has fallen below their size, caches are dropped.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 

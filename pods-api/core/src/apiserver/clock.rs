@@ -24,6 +24,8 @@ const MAX_ROUND_TRIP: Duration = Duration::from_secs(5);
 const PRECISION_SECONDS: u64 = 2;
 /// A little longer than the interval at which a silent watch checks the API server, which also gives an
 /// estimate.
+///
+/// The server requests a response if it has had none for this long.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(35);
 
 /// Each response that gives an estimate notifies [`keep_current`].

@@ -9,6 +9,10 @@
 //! failure only shortens the wait before the next address is tried beside it.
 //!
 //! The answers are global, because clients are created anew whenever a file of the credentials changes.
+//!
+//! A slow name server must not cut the server off from a healthy API server, so it keeps the last answer. The
+//! C library does not return a record's TTL, and a cache with a fixed lifetime would use an old address
+//! although DNS works. So every connection still asks, and uses the last answer only if the new one is late.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};

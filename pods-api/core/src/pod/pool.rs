@@ -6,6 +6,21 @@
 //! [`Record`](super::Record), so the store needs no copy either.
 //!
 //! The pool only saves memory: a pod that it does not find is copied. It keeps no pod in memory itself.
+//!
+//! A server that runs must also be able to start again within its memory limit. At a start, it has each pod
+//! up to four times: saved, from the API server, from the kubelet, and as it is served. The store could apply
+//! a list pod by pod, but then it would need a way to undo a list that breaks off, and to hide a list that is
+//! half applied. So a list still reaches the store as one update, and only its bytes are shared.
+//!
+//! The sources and the state directory convert each pod to its served form as soon as they have read it, and
+//! free the received bytes. A copy in the store would double the peak even if the original were freed at
+//! once, because glibc does not give the free memory of one thread's arena to another thread. The kubelet
+//! answers `ListPods` with one message, which tonic would buffer as a whole. So the server splits that answer
+//! itself. It does the same with the response of an API server without streaming lists.
+//!
+//! Two cases still need more memory. A pod whose status differs between the sources has one buffer for each
+//! version. And if an API server sends a list in JSON instead of protobuf, that response is in memory beside
+//! the pods until it has been read.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};

@@ -7,6 +7,11 @@
 //!
 //! The limit is checked after each publication and before each call. The thread that finds it exceeded drops
 //! the pods itself, because the thread of a list does nothing while its client does not read.
+//!
+//! While the pods of a list are current, it needs no memory for them, so its size says nothing about its
+//! cost. If a list counted with its size, a few slow callers would lock out all others. If it counted with at
+//! most a share, each could keep an old copy of all pods. So a pod counts only once the store has replaced
+//! it, and once for all lists that have yet to send it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};

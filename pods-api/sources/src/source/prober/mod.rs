@@ -6,6 +6,20 @@
 //!
 //! Where the kubelet's prober has a verdict, this one has the same verdict or none. The test in `oracle`
 //! checks that.
+//!
+//! An error that a known limit of this client can explain never counts, because even after a success it could
+//! contradict the kubelet. The end of a probe decides whether it counts:
+//!
+//! - An answer that the kubelet accepts is a success.
+//! - A refused connection, silence after an accepted one, and a bad HTTP or gRPC status are failures.
+//! - A close, a reset, a TLS alert, a malformed answer, a connection that is not accepted in time, 401 and
+//!   403 are failures, but only if this probe has passed for this server before. A firewall or a mesh can
+//!   cause these.
+//! - An HTTP body that breaks off does not count, as for the kubelet.
+//! - Some ends do not count because the kubelet's probe can pass: the TLS alert `handshake_failure`, a
+//!   refused HTTP/2 stream, an HTTP/2 response that breaks the protocol's rules for headers, more than 96 KiB
+//!   of headers, and a gRPC message that is compressed or has 10 KiB. For example, the kubelet also has CBC
+//!   ciphers.
 
 mod connection;
 mod http1;

@@ -3,6 +3,11 @@
 //! The node's clock can be wrong. So can the estimate of the API server's, because a proxy can write the
 //! header `Date`. Both are wrong after a pause of the machine, or if that proxy runs on the node. So the last
 //! answer of the API server counts. Only the thread `http` uses this.
+//!
+//! No clock rejects a token while the API server answers. For an untimely token, the server sends a
+//! TokenReview, and repeats it every 10 s while the token is in use. Only the first request waits for the
+//! answer. If there is none, the last answer counts, or else the estimate decides. An acceptance holds
+//! against both clocks for a minute. After a reboot in an outage, only the node's clock is left.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
