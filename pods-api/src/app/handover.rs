@@ -17,6 +17,8 @@
 //!
 //! - A new server with wrong credentials is ready with the saved pods. So the running one refuses while a
 //!   source works for it, but not for the new one.
+//! - The running one also continues while the new one is not ready, or cannot listen at an address. The new
+//!   one logs `not taking over yet` with the reason, and retries.
 //! - The new server has higher revisions, because it started later. If a third one has served in between, the
 //!   new one exits, and its next start has higher ones.
 //! - A connection that was just accepted may send its first request within 3 s. Many clients do not retry a
@@ -29,7 +31,7 @@
 //!   at that moment, because it cannot prove who opened them.
 //! - Afterwards, the old server idles and counts as ready. If it exited, the kubelet would start it again,
 //!   and it would take the sockets back. If it failed its probe, a rollback to its version would wait for
-//!   ever. It exits once no server is left.
+//!   ever. It exits with 1 once no server has run for 3 s, so that it is started again.
 
 pub(super) mod incoming;
 mod message;

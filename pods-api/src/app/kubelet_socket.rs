@@ -4,6 +4,8 @@
 //! A kubelet has priority. It takes the path by renaming its socket over ours, and leaves its socket behind
 //! when it stops. So the server binds the path only if no other server has used it for [`GRACE`]: a kubelet
 //! that restarts finds its path as it left it. If the server cannot serve this path, it continues without it.
+//!
+//! After `kubeadm reset`, the systemd service restarts itself to serve this path again.
 
 use std::fmt;
 use std::os::fd::OwnedFd;

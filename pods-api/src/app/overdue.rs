@@ -1,5 +1,20 @@
 //! Finds the parts of the server that hang. A hang has no error, so these checks look at the age of the last
 //! success.
+//!
+//! In a large fleet, some node always has a problem of its own. A running server keeps answering through each
+//! of these, and a check reports all but the first:
+//!
+//! - The node has no free PIDs. The server works as usual, because it starts all threads at its start. A new
+//!   server or a credential plugin cannot start.
+//! - The disk is stalled or frozen. The server answers all requests, also with new tokens, but saves nothing.
+//!   A new server waits for the disk.
+//! - The clock is wrong, or the node was paused. The server lets the API server decide about tokens.
+//! - DNS is slow or fails. The server connects to the last known addresses of the API server. A new server
+//!   waits for its first DNS lookup.
+//! - A credential plugin hangs. The server cannot reconnect its watch. It stops the plugin after a minute,
+//!   and runs it again.
+//! - The shim of a pod hangs. The server keeps the last status of that pod, and shows its exits. Other pods
+//!   stay current.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,17 @@
 //! Starts the threads of the sources, and collects their reports.
+//!
+//! The server is ready, and answers calls, once it has read the sources in `--require`. By default, these are
+//! all sources, with these rules:
+//!
+//! - If the API server does not list the pods within a second, the server starts with its saved pods.
+//! - The kubelet's Pods API (`upstream`) is required only as a substitute for `apiserver`. It is enough while
+//!   the API server is unreachable, unless the kubelet lists only static pods.
+//! - Without `--require`, the server waits 10 s for the container runtime. After that, it stops waiting at
+//!   the next failed call to the runtime, provided that another source has the status of the pods.
+//!
+//! With `--impersonate-node`, the check `source/apiserver` is `failed` while the API server answers 403 for
+//! the pods, unless a list has succeeded since the start. Calls are answered as above, but `/readyz` and
+//! `pods-api probe ready` fail, so that a rollout stops.
 
 use std::path::PathBuf;
 use std::sync::Arc;

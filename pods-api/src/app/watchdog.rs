@@ -26,6 +26,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_millis(5500);
 
 /// How long a thread can be silent while the process waits for a disk. The liveness probe is as patient.
+///
+/// That probe also ends a process that was stopped from outside.
 const DISK_LIMIT: Duration = Duration::from_secs(180);
 
 /// An interval that takes longer shows that the watchdog itself did not run.

@@ -11,6 +11,10 @@
 //! | `objects` | The Node or `kube-system`, in each list and before a watch resumes | Lists again, and forgets the deleted objects |
 //! | `objects/pod_namespaces` | `kube-system`, with each read | Drops the answer |
 //! | `api/kubernetes/tokens` | The Node, also that of the last run | Replaces the keys and the accepted tokens |
+//!
+//! So the server follows the node into its next cluster by itself. When the new cluster answers, the server
+//! replaces the Node, the namespaces and the keys that verify tokens. Between the end of its watch at the
+//! former cluster and that answer, clients get the old Node and namespaces with the state `OUTDATED`.
 
 use std::mem::discriminant;
 

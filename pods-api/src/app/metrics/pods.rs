@@ -111,7 +111,8 @@ pub(crate) fn store(scrape: &mut Scrape<'_>, store: &PodStore, undecodable: u64)
     let exits = stats.exit_delays.read();
     scrape.histogram(
         "pods_api_exit_delay_seconds",
-        "Time from the exit of a container to the first event that shows it",
+        "Time from the exit of a container to the first event that shows it; \
+         with eBPF, it begins when the server has received the kernel's report",
         &DURATION_SECONDS,
         &exits.counts_by(&DURATION_SECONDS),
         exits.sum,

@@ -35,7 +35,8 @@ pub(crate) fn requests(scrape: &mut Scrape<'_>, requests: &RequestCounters) -> f
     )?;
     scrape.histograms(
         "pods_api_grpc_request_duration_seconds",
-        "Time from reading a gRPC request until its answer is ready to send; without watches",
+        "Time from reading a gRPC request until its answer is ready to send; without watches; \
+         a Lookup includes its wait, and a long list the time that the client needs to read it",
         "method",
         requests.durations(),
     )?;
@@ -68,7 +69,8 @@ pub(crate) fn kubernetes_requests(
 ) -> fmt::Result {
     scrape.histograms(
         "pods_api_kubernetes_request_duration_seconds",
-        "Time from reading a request of the Kubernetes API until its answer is ready to send; without watches",
+        "Time from reading a request of the Kubernetes API until its answer is ready to send; without watches; \
+         a list includes the time that the client needs to read it",
         "request",
         requests.durations(),
     )?;
