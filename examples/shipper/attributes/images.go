@@ -17,6 +17,17 @@ const maxRuns = 32
 
 // Images finds the image of one run of a container. The pod's spec is not enough, because "kubectl set image" changes it
 // while the old run goes on, and while its log is still read.
+//
+// containerd 2 and some builds of 1.7 report the image of each run, and Images uses that until a minute after the run's
+// end. Without such a report, it uses the image in the spec. It leaves the image out if it has seen that image change
+// since the run began, or if the run has been replaced after an edit of the spec that it has not seen.
+//
+// It can miss a change, and then gives old lines the new image. That happens in these cases:
+//
+//   - The image was changed before the shipper started, and the old run is still running.
+//   - The image was changed before the shipper started, and Kubernetes is older than 1.33, so the pod does not show
+//     that it was edited.
+//   - The image was changed while the kubelet was still pulling the old one.
 type Images struct {
 	containers *podsapi.ContainerCache
 	// Guards the histories. The handler writes them.

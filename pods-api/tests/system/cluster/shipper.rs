@@ -1,6 +1,6 @@
 //! The example shipper runs as a pod beside the chart. OpenTelemetry's k8sattributes processor is the oracle
-//! for its attributes. The functions here allow only the differences that
-//! `docs/reference/shipper-attributes.md` lists.
+//! for its attributes. The functions here allow only the differences that `examples/shipper/README.md`
+//! lists.
 
 mod churn;
 

@@ -3,7 +3,8 @@
 //! shows whether its attributes are right.
 //!
 //! The processor starts and ends with the shipper, and enriches each line as soon as the shipper has printed
-//! it. The test prints the counts of both, up to the last kill.
+//! it. The test prints the counts of both, up to the last kill. To see them, run
+//! `cargo xtask test -- shipper::churn --no-capture`.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
