@@ -26,6 +26,26 @@ fn page_of_flags_is_the_help_of_the_server() {
     expect_generated("docs/reference/flags.md", &page);
 }
 
+#[test]
+fn list_of_commands_is_the_help_of_the_program() {
+    const TABLE_HEAD: &str = "| Command | Description |\n|---|---|\n";
+    // At this width, each command has one line.
+    let help = succeed(std::process::Command::new(BINARY).arg("--help").env_clear().env("COLUMNS", "1000"));
+    let (_, commands) = help.split_once("\nCommands:\n").unwrap();
+
+    let old_page = read("docs/guides/inspect.md");
+    let (text, _) = old_page.split_once(TABLE_HEAD).expect("the page ends with the table");
+    let mut page = [text, TABLE_HEAD].concat();
+    for line in commands.lines().take_while(|line| !line.is_empty()) {
+        let (name, description) = line.trim_start().split_once(' ').unwrap();
+        if name != "help" {
+            page.extend(["| `pods-api ", name, "` | ", description.trim(), " |\n"]);
+        }
+    }
+
+    expect_generated("docs/guides/inspect.md", &page);
+}
+
 /// Returns the source files below a directory, without files that contain only tests and their helpers.
 fn production_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();

@@ -232,9 +232,9 @@ fn has_lines(program: &str, quote: &str) -> bool {
 /// The pages that quote the programs and print commands.
 fn documentation() -> String {
     let pages = [
-        "docs/reference/cli.md",
         "docs/reference/grpc.md",
         "docs/reference/libraries.md",
+        "docs/reference/server.md",
         "docs/guides/go.md",
         "docs/guides/rust.md",
         "docs/guides/shipper.md",
@@ -260,10 +260,7 @@ fn quotes_in_the_documentation_are_lines_of_the_programs() {
         ),
         ("js", &["node/watch.js"]),
         ("python", &["python/label.py"]),
-        (
-            "rust",
-            &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs"],
-        ),
+        ("rust", &["rust/src/main.rs", "rust/src/bin/address.rs", "rust/src/bin/lookup.rs"]),
     ];
     for (language, files) in programs {
         let source = |file| fs::read_to_string(root().join("examples/clients").join(file)).unwrap();
@@ -334,6 +331,10 @@ fn grpcurl_and_curl_commands_work_as_printed() {
     }
     for command in lines_of("curl ") {
         let answer = run(&command);
+        if command.contains("/readyz") {
+            assert!(answer.contains("[+]source/manifest ok"), "{command}: {answer}");
+            continue;
+        }
         let check = &serde_json::from_str::<Value>(&answer).unwrap()["checks"][0];
         assert_eq!([&check["name"], &check["state"]], ["source/manifest", "ok"], "{command}: {answer}");
         assert!(answer.lines().count() > 1, "people can read it: {answer}");

@@ -78,7 +78,8 @@ fn files(binaries: &Binaries, cluster: &TestNode, credentials: &Path) -> Result<
     let agent = root().join("pods-api/tests/clients/agents/watcher.yaml");
     shell::run(
         in_root("cp")
-            .args(["-r", "deploy", "README.md", "docs/guides/inspect.md", "docs/proxy/overview.md"])
+            .args(["-r", "deploy", "README.md", "docs/proxy/overview.md"])
+            .args(["docs/reference/grpc.md", "docs/reference/bpf-map.md"])
             .args([agent, credentials.join("etc"), files.path("/")]),
     )?;
     if let Some(release) = &binaries.release {

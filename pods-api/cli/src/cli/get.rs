@@ -38,7 +38,14 @@ Examples:
   pods-api get pods -A -o json --fields metadata.name,status.podIPs
   pods-api get containers -A
   pods-api get containers -A --state running
-  pods-api get watches";
+  pods-api get watches
+
+The command keeps one encoded copy of the pods in memory, and converts and
+prints them one at a time. A template that needs all pods at once, such as
+jsonpath={.items} or go-template={{len .items}}, takes several times as much. In
+the pods-api pod, that memory counts towards the server's limit, so loop over
+the pods with .items[*] or {{range .items}}, or select fewer fields with
+--fields.";
 
 /// The arguments of `get`.
 #[derive(Debug, Args)]

@@ -21,6 +21,28 @@
 //! No request shows which container of a pod has sent it, so rule 6 holds only for the [default
 //! container](super::restart). After its restart, rule 3 still holds for another container that continues
 //! from its last resource version, as an informer does. One that lists without a version can get older pods.
+//!
+//! This list says who answers a read of this node's pods. The first case that applies counts. If the API
+//! server is unhealthy or unreachable, a request that the first four cases forward gets an error. In the
+//! other cases, the cache then answers.
+//!
+//! - The server is down, and its standby serves: the API server answers, unless an access rule applies.
+//! - An access rule applies to the agent: the cache answers.
+//! - The access review has failed, and no earlier RBAC decision holds: the API server answers.
+//! - The request is a list or a watch, and the agent has seen newer pods than the cache has: the API server
+//!   answers.
+//! - The request has a parameter that this server does not know: the API server answers.
+//! - The cache is *stale*, because a ready API server has refused this server for 15 s, for example because
+//!   it has lost its `ClusterRole`: the API server answers.
+//! - The agent has the mode pass-through: the API server answers, but `/pods` comes from the cache.
+//! - The request continues from a recent resource version of the API server, or gets a pod that the agent has
+//!   just written: the API server answers.
+//! - Otherwise, the cache answers.
+//!
+//! Suppose that the cache has lost its watch, and the agent meanwhile lists pods at the API server. The cache
+//! may then lack a pod that the agent has seen, and a list from it would make an informer delete that pod. So
+//! the server forwards this agent's lists and watches until the cache has caught up, or until the default
+//! container of the agent's pod restarts.
 
 use pods_api_core::apiserver::Health;
 

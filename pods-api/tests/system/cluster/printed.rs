@@ -17,7 +17,7 @@ use crate::chart;
 use crate::checkout;
 use crate::clients::installed;
 use crate::harness::{BINARY, cannot_run, eventually, root, succeed};
-use crate::support::documents::{code_blocks, commands};
+use crate::support::documents::{code_blocks, commands, read};
 
 /// The pod that the examples name.
 const POD: &str = "etcd-node-1";
@@ -143,16 +143,18 @@ spec: {{containers: [{{name: etcd, image: '{TEST_IMAGE}', command: [httpd, -f]}}
     }
 }
 
-/// Returns the commands of one program in `docs/reference/cli.md`. They follow a prompt, or begin a row of a
-/// table.
-fn printed_commands(program: &str) -> Vec<String> {
-    let page = fs::read_to_string(root().join("docs/reference/cli.md")).unwrap();
-    let commands = page.lines().filter_map(|line| match line.split_at_checked(2)? {
-        ("# " | "$ ", command) => Some(command),
-        ("| ", row) => row.split('`').nth(1),
-        _ => None,
-    });
-    commands.filter(|command| command.starts_with(&format!("{program} "))).map(str::to_owned).collect()
+/// Returns the first command of a page that begins with `start`, without a pipe that shortens its output.
+fn printed_command(page: &str, start: &str) -> String {
+    let text = read(page).replace("\\\n", "");
+    let mut commands = text.lines().filter_map(|line| line.strip_prefix("# ").or(line.strip_prefix("$ ")));
+    let command = commands.find(|command| command.starts_with(start));
+    let command = command.unwrap_or_else(|| panic!("{page} has no command `{start}`"));
+    command.split(" | jq").next().unwrap().to_owned()
+}
+
+/// Returns the manual's call of `ListPods`, for the namespace of [`POD`].
+fn printed_list() -> String {
+    printed_command("docs/reference/grpc.md", "grpcurl").replace("namespace: shop", "namespace: kube-system")
 }
 
 /// Returns the examples in a help text. They follow the options, and are indented by two spaces.
@@ -165,8 +167,14 @@ fn examples(help: &str) -> impl Iterator<Item = String> {
 #[test]
 fn printed_commands_work_as_printed() {
     let Some(terminal) = Terminal::open() else { return };
-    // The page comes first, because it starts the server that the other examples need.
-    let mut commands = ["pods-api", "grpcurl", "curl"].map(printed_commands).concat();
+    let mut commands = vec![
+        // This comes first, because the other examples need the server.
+        printed_command("docs/guides/inspect.md", "pods-api serve"),
+        printed_list(),
+        printed_command("docs/reference/server.md", "curl -s http://127.0.0.1:9477/status"),
+    ];
+    // These take no arguments, so their help has no example.
+    commands.extend(["pods-api whoami", "pods-api doctor", "pods-api version"].map(str::to_owned));
     commands.extend(terminal.help_texts().iter().flat_map(|help| examples(help)));
     for start in
         ["pods-api serve &", "pods-api whoami", "grpcurl", "curl", "kubectl --kubeconfig", "source <("]
@@ -294,16 +302,20 @@ fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
         crate::kernel::pages::kernel_takes_pages()
     );
 
-    // Each command is followed by an example of its output.
-    for example in block("docs/guides/inspect.md", "## Use other tools").replace("\\\n", "").split("\n# ") {
-        let (command, example) = example.trim_start_matches("# ").split_once('\n').unwrap();
+    // Programs on the node find the pod with the server's client, over gRPC, and in the eBPF map.
+    let client = code_blocks("docs/guides/inspect.md", "## Run commands", "bash").remove(0);
+    for (command, names) in [
+        (client + "pods-api lookup --pid $(pidof -s httpd)", "NAMESPACE READY STATUS RESTARTS AGE CONTAINER"),
+        (printed_list(), r#""pods": "metadata": "name": "status": "podIP":"#),
+        (
+            printed_command("docs/reference/bpf-map.md", "bpftool map dump"),
+            r#""key": "value": "version": "flags": "namespace": "name":"#,
+        ),
+    ] {
         let output = eventually(&format!("`{command}` to print {POD}"), TIMEOUT, || {
-            Some(terminal.run(command)).filter(|output| output.contains(POD))
+            Some(terminal.run(&command)).filter(|output| output.contains(POD))
         });
-        let names = example
-            .split_whitespace()
-            .filter(|word| word.ends_with("\":") || word.chars().all(char::is_uppercase));
-        for name in names {
+        for name in names.split(' ') {
             assert!(output.contains(name), "`{command}` prints no {name}:\n{output}");
         }
     }
@@ -312,6 +324,7 @@ fn install_as_printed(load_image: impl Fn(&TestNode), helm_flags: &str) {
     super::neighbours::expect_separate_kernel_events(&terminal.node, &neighbour);
 
     succeed(&mut terminal.shell(&script(block("docs/proxy/overview.md", "## Turn it on"))));
+    succeed(&mut terminal.shell(&printed_command("docs/proxy/overview.md", "kubectl patch")));
     terminal.run(
         "/bin/busybox wget -qO- http://127.0.0.1:9477/metrics \
          | grep '^pods_api_agent_requests_total.*default/fluentd.*here.* [1-9]'",

@@ -3,9 +3,12 @@
 
 export DEADLINE=1300 KUBECONFIG=/etc/kubernetes/admin.conf HOME=/root
 
-# Runs the command of these pages that starts with this text.
-as_printed() { sh -ec "$(sed -z 's/\\\n//g' README.md inspect.md overview.md | sed -n "s/^[\$#] \($1\)/\1/p") ${2:-}"; }
+# Runs the command of these pages that starts with this text, without a pipe that shortens its output.
+as_printed() { sh -ec "$(sed -z 's/\\\n//g; s/namespace: shop/namespace: default/g' README.md grpc.md bpf-map.md overview.md | sed -n "s/ | jq.*//; s/^[\$#] \($1\)/\1/p") ${2:-}"; }
 cli() { crictl exec "$(crictl ps --quiet --latest --name pods-api)" pods-api "$@"; }
+list_pods() { as_printed 'grpcurl.*ListPods'; }
+look_up_httpd() { cli lookup --pid "$(pidof -s httpd)"; }
+dump_map() { as_printed 'bpftool map dump'; }
 # Prints the time, the node's iowait and its I/O pressure, in hundredths of a second.
 waits() { awk -F '[ =]+' 'NR == 1 {print int($1 * 100)} /^cpu / {print $6} /^some/ {print int($NF / 1e4)}' /proc/uptime /proc/stat /proc/pressure/io; }
 is_idle() {
@@ -19,7 +22,7 @@ expect_service() {
     shows 'ebpf ok: attached' readiness
     shows 'transport ok: io_uring' readiness
     eventually shows '^pods_api_agent_requests_total.*default/fluentd.*here.* [1-9]' admin metrics
-    for command in grpcurl 'crictl exec' bpftool; do eventually shows '\bweb\b' as_printed "$command"; done
+    for command in list_pods look_up_httpd dump_map; do eventually shows '\bweb\b' "$command"; done
 }
 
 # Reads the node as its operator would.
@@ -94,10 +97,10 @@ kubectl create clusterrolebinding fluentd --clusterrole fluentd --serviceaccount
 sed 's/watcher/fluentd/; s/namespace: agents/namespace: default/; s/test:1/busybox:1/
     s|{labels:|{annotations: {pods-api/host-alias: "false"}, labels:|' watcher.yaml | kubectl create --filename -
 as_printed 'helm install'
-as_printed 'kubectl rollout'
+as_printed 'kubectl rollout status --namespace'
 as_printed 'helm upgrade'
-as_printed 'kubectl rollout'
-as_printed 'kubectl patch'
+as_printed 'kubectl rollout status --namespace'
+as_printed 'kubectl patch.*"node"'
 expect_service
 expect_saturation
 
@@ -109,7 +112,7 @@ expect_no_trace
 
 ctr --namespace k8s.io images tag "$(ctr --namespace k8s.io images list --quiet | grep /pods-api:)" localhost/pods-api:next
 helm upgrade pods-api deploy/helm/pods-api --namespace kube-system --reuse-values --set image.tag=next,minReadySeconds=0
-as_printed 'kubectl rollout'
+as_printed 'kubectl rollout status --namespace'
 expect_service
 expect_no_trace
 

@@ -33,9 +33,34 @@ const NO_KEYS: &str = "found no PID or cgroup ID in the input, so a line without
                        keep its heading and filter afterwards, or give --pid-column";
 
 const EXAMPLES: &str = "\
-These keys are found anywhere in a line: a pod UID, a container ID, a cgroup path and a pod IP. A number is a key
-after pid= or cgroup=, under the heading PID or CGROUP_ID, and in a column that you name. In a
-table, the PID decides.
+These keys are found in the first 64 KiB of a line:
+  - A pod UID, a cgroup path, or at least 12 digits of a container ID, anywhere.
+  - The path of a container's log. Only the UID or the container ID in its place
+    counts, also if a name in the path looks like one.
+  - A cgroup ID after cgroup=, under the heading CGROUP_ID, or in the column of
+    --cgroup-id-column.
+  - A PID after pid=, under a heading such as PID, TID or PID/Program, or in the
+    column of --pid-column.
+  - A pod IP anywhere, if the line has no PID, and names no pod by another key.
+    A connection can name two pods.
+
+A line can have several keys. In a table of processes, such as that of ps, only
+the process counts, and not the paths or addresses in its arguments. In other
+lines, a UID or the ID of a container or cgroup counts before a PID or an IP.
+Those two are reused, so an old line that has only them can get a wrong pod. In
+dmesg, the lines with a cgroup path get a pod, such as \"oom-kill:\". \"Killed
+process 17018\" and segfaults get none.
+
+In a line with an unknown UID, pid= and the IP are ignored, because the UID's
+pod may be gone and another pod may have them now. But the ID of a request looks
+like a UID. So it does not count after a name such as request_id or trace_id, or
+in an access log, which has the request in quotes: \"GET /cart HTTP/1.1\". In an
+access log, it counts again after the word \"pod\" or \"k8s\", or a name such as
+\"uid\", because a log shipper can add the pod's UID.
+
+The command finds a deleted pod as long as the server keeps it. In a flood of
+unknown IDs, it looks up only some, and says so. While the server restarts,
+lines are still copied, but can lack their pod. Access rules apply.
 
 Examples:
   ps -eo pid,pcpu,comm | pods-api annotate

@@ -1,5 +1,8 @@
 //! Finds what keeps a pod or a container from the server. `templates/_policies.tpl` and
 //! `templates/warnings.yaml` of the chart have the same rules.
+//!
+//! A container is not moved if its token comes from a Secret, or if the token volume has a Secret or a
+//! `ConfigMap` without `items`. The server needs the items to create their links.
 
 use std::collections::HashSet;
 

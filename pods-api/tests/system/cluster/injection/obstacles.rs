@@ -46,7 +46,7 @@ spec: {podSelector: {}, policyTypes: [Egress], egress: [{ports: [{port: 6443}]}]
 ";
 
 pub(super) fn expect_printed_check_to_find_them(node: &TestNode) {
-    let script = commands("docs/proxy/agents.md", "## Move an agent");
+    let script = commands("docs/proxy/overview.md", "## Move an agent");
     let check = || output(node.command("sh").unwrap().args(["-c", &format!("{{ {script}; }} 2>&1")]));
     create(node, &[], AGENT).unwrap();
     let said = check().unwrap();
