@@ -25,7 +25,8 @@ type Handler struct {
 }
 
 // Handle calls OnAdd for each pod, and then the handler's function for each change, all in the calling goroutine. It
-// returns only with an error: when ctx or the cache has ended, or after a refusal before the first sync. Several handlers can run at once.
+// returns only with an error: when ctx or the cache has ended, or after a refusal before the first sync. Several handlers
+// can run at once.
 //
 // A slow handler delays nobody else, and holds at most one change for each pod. So it skips states that are over, and
 // pods that have come and gone in the meantime. [Watch] has every event.

@@ -19,7 +19,7 @@ func main() {
 	log.Fatal(keepPrinting(ctx, podsapi.StartCache(ctx, podsapi.Options{}), os.Stdout))
 }
 
-// keepPrinting begins again when an agent that was denied is admitted. The cache logs the denial.
+// keepPrinting waits until the agent is admitted. The cache logs the denial.
 func keepPrinting(ctx context.Context, pods *podsapi.Cache, out io.Writer) error {
 	for ctx.Err() == nil {
 		if err := printChanges(ctx, pods, out); !podsapi.IsRefusal(err) {
