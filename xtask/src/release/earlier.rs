@@ -12,9 +12,9 @@ use crate::package::DIST;
 use crate::shell::{cargo, go, in_root, run, say, target};
 
 /// The commit of each release, the oldest first. `pods-api/tests/release` has what each has stored.
-const RELEASES: [&str; 13] = [
+const RELEASES: [&str; 14] = [
     "90467359", "2a2dcc82", "7e07f903", "a08bc7b2", "0e819b4d", "79a6ac89", "9ffc2682", "1fd2d097",
-    "338d7729", "4f325aea", "9989518a", "a691cd42", "6c7bf6bd",
+    "338d7729", "4f325aea", "9989518a", "a691cd42", "6c7bf6bd", "c4635187",
 ];
 
 pub(super) const LAST: &str = RELEASES[RELEASES.len() - 1];

@@ -18,6 +18,9 @@ use crate::support::runtime::node::{connect, executor};
 /// The file in `tests/release` with the lines of all releases.
 pub(crate) const FILE: &str = "offered.txt";
 
+/// What a release has removed on purpose, with a step in the changelog. The list has no line with such a name.
+const WITHDRAWN: [&str; 2] = ["--cpu-request-file", "PODS_API_CPU_REQUEST_FILE"];
+
 type Lines = BTreeSet<String>;
 
 const ADMIN_ROUTES: [&str; 6] = ["/", "/healthz", "/metrics", "/readyz", "/readyz?verbose", "/status"];
@@ -53,6 +56,7 @@ pub(crate) fn by(program: &Path, release: &Path) -> Lines {
         .extend(KUBERNETES_ROUTES.map(|path| format!("route kubernetes {path} {}", get(&socket, path).code)));
     executor().block_on(add_schemas(&server, &mut lines));
     add_metrics(&server, &mut lines);
+    lines.retain(|line| !line.split(' ').any(|word| WITHDRAWN.contains(&word)));
     lines
 }
 
