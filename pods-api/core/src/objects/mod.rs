@@ -185,12 +185,12 @@ impl ObjectCache {
         };
 
         // Only the thread `disk` locks it.
-        let writer = Arc::new(Mutex::new(ObjectWriter::default()));
+        let writer = Arc::new(Mutex::new(ObjectWriter::new(self.kind.resource())));
         let next_write = || {
             let objects = self.cached.borrow().to_saved();
             let writer = writer.clone();
-            move |directory: &Path, name: &str| {
-                let bytes = lock(&writer).save(directory, name, objects)?;
+            move |directory: &Path, _: &str| {
+                let bytes = lock(&writer).save(directory, objects)?;
                 Ok(pause_after(bytes).min(MAX_SAVE_PAUSE))
             }
         };

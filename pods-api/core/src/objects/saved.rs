@@ -3,12 +3,10 @@
 //! The file is JSON, and has the name of the resource. A save appends the changed objects to the file's
 //! [journal](crate::state::journal). An entry has the version of the cache, and three blocks for each object:
 //! its name, its metadata and the rest of its text. The last two are empty if the object has gone.
-//!
-//! To *fold* the journal is to write all objects to a new file, and to remove the journal. That happens when
-//! the journal is as large as the objects, so on average each change is written twice.
 
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
+use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,12 +19,10 @@ use super::cached::ObjectsByName;
 use super::decode;
 use super::object::ClusterObject;
 use crate::pod::Revision;
-use crate::state::journal::{JournalEntry, JournalWriter, SavedFileId, SavedJournal};
+use crate::state::journal::{JournalEntry, SavedFileId, SavedJournal};
+use crate::state::journaled_file::{IdentifiedFile, JournaledFile, PIECE_BYTES};
 use crate::state::saved_file::shared_values;
-use crate::state::{LoadError, open_file, replace_file};
-
-/// How much of the file is read at once.
-const PIECE_BYTES: usize = 64 << 10;
+use crate::state::{LoadError, open_file};
 
 /// The objects of one moment.
 #[derive(Debug, Default, Clone, PartialEq)]
@@ -40,10 +36,11 @@ pub(super) struct SavedObjects {
 }
 
 /// Writes one file and its journal.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ObjectWriter {
-    /// What the two have. `None` before the first save, and after a failure.
-    last: Option<(SavedObjects, JournalWriter)>,
+    file: JournaledFile,
+    /// The objects of the last save.
+    last: SavedObjects,
 }
 
 /// The content of the file.
@@ -53,12 +50,6 @@ struct ObjectsFile {
     version: u64,
     #[serde(with = "shared_values")]
     objects: Vec<Arc<ClusterObject>>,
-}
-
-/// Computes the ID of a file while it is read or written.
-struct Identified<F> {
-    file: F,
-    id: SavedFileId,
 }
 
 impl SavedObjects {
@@ -79,7 +70,7 @@ impl SavedObjects {
     }
 
     fn read(file: File, budget: ListBudget) -> Result<(Self, SavedFileId), LoadError> {
-        let mut file = Identified { file, id: SavedFileId::default() };
+        let mut file = IdentifiedFile::new(file);
         let mut saved = Self::default();
         let mut items = JsonItems::new("objects");
         let mut piece = vec![0; PIECE_BYTES];
@@ -127,56 +118,23 @@ impl SavedObjects {
 }
 
 impl ObjectWriter {
-    /// Appends what has changed since the last save, or else folds the journal. Returns the size of what it
-    /// has written.
-    pub(super) fn save(&mut self, directory: &Path, name: &str, new: SavedObjects) -> io::Result<u64> {
-        let Some((old, mut journal)) = self.last.take() else { return self.fold(directory, name, new) };
-        match append(&mut journal, directory, &old, &new) {
-            Ok(bytes) => {
-                self.last = Some((new, journal));
-                Ok(bytes)
-            }
-            Err(reason) => {
-                tracing::debug!(name, %reason, "folding the journal");
-                self.fold(directory, name, new)
-            }
-        }
+    pub(super) fn new(name: &'static str) -> Self {
+        Self { file: JournaledFile::new(name), last: SavedObjects::default() }
     }
 
-    fn fold(&mut self, directory: &Path, name: &str, saved: SavedObjects) -> io::Result<u64> {
-        let objects = saved.objects.values().cloned().collect();
-        let content = ObjectsFile { node: saved.node.clone(), version: saved.version.0, objects };
-        let mut id = SavedFileId::default();
-        replace_file(directory, name, |file| {
-            // The checksum is faster with large pieces.
-            let mut output = io::BufWriter::with_capacity(PIECE_BYTES, Identified { file, id });
-            serde_json::to_writer(&mut output, &content)?;
-            output.flush()?;
-            id = output.get_ref().id;
-            Ok(())
+    /// Saves what has changed since the last save. Returns the size of what it has written.
+    pub(super) fn save(&mut self, directory: &Path, new: SavedObjects) -> io::Result<u64> {
+        let old = mem::replace(&mut self.last, new);
+        let new = &self.last;
+        let version = new.version.to_string();
+        // Without any object, the server may have lost its permission. The old ones then leave the disk.
+        let changes = (!new.objects.is_empty()).then(|| blocks_between(&old, new, &version));
+        let saved = self.file.save(directory, changes.as_deref(), |output| {
+            let objects = new.objects.values().cloned().collect();
+            let content = ObjectsFile { node: new.node.clone(), version: new.version.0, objects };
+            Ok(serde_json::to_writer(output, &content)?)
         })?;
-        self.last = Some((saved, JournalWriter::new(directory, name, id)?));
-        Ok(id.length)
-    }
-}
-
-impl<F: io::Read> io::Read for Identified<F> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = self.file.read(buffer)?;
-        self.id.add(&buffer[..length]);
-        Ok(length)
-    }
-}
-
-impl<F: io::Write> io::Write for Identified<F> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = self.file.write(bytes)?;
-        self.id.add(&bytes[..length]);
-        Ok(length)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
+        Ok(saved.bytes())
     }
 }
 
@@ -185,14 +143,8 @@ pub(super) fn require_within(bytes: usize, mut budget: ListBudget) -> io::Result
     budget.spend(bytes).map_err(|error| io::Error::other(format!("its list {error}")))
 }
 
-/// Appends one entry, unless nothing has changed. Returns its size.
-fn append(
-    journal: &mut JournalWriter,
-    directory: &Path,
-    old: &SavedObjects,
-    new: &SavedObjects,
-) -> io::Result<u64> {
-    let version = new.version.to_string();
+/// The blocks of an entry of the journal. There are none if nothing has changed.
+fn blocks_between<'a>(old: &'a SavedObjects, new: &'a SavedObjects, version: &'a str) -> Vec<&'a [u8]> {
     let mut blocks = vec![version.as_bytes()];
     // The comparison skips the parts of the two maps that are shared.
     for difference in old.objects.diff(&new.objects) {
@@ -206,7 +158,7 @@ fn append(
     }
 
     let has_changed = blocks.len() > 1 || old.version != new.version;
-    if has_changed { journal.append(directory, &blocks, new.bytes as u64) } else { Ok(0) }
+    if has_changed { blocks } else { Vec::new() }
 }
 
 #[cfg(test)]

@@ -33,6 +33,12 @@ impl LoadError {
     }
 }
 
+impl From<serde_json::Error> for LoadError {
+    fn from(error: serde_json::Error) -> Self {
+        if error.is_io() { Self::Unreadable(error.into()) } else { Self::unusable(error) }
+    }
+}
+
 /// Replaces a file of the state directory, which is created if it is missing. After a crash, the file has
 /// either the old or the new content. Only its owner can read it. Does nothing after a handover.
 pub fn replace_file(

@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -18,9 +17,10 @@ use crc32fast::Hasher;
 use pods_api_base::wire::PodView;
 
 use super::boot::BootRecord;
-use super::directory::{LoadError, replace_file, try_open_file};
+use super::directory::{LoadError, try_open_file};
 use super::file_range::FileRange;
-use super::journal::{JournalWriter, SavedFileId, SavedJournal};
+use super::journal::{SavedFileId, SavedJournal};
+use super::journaled_file::{FileOutput, replace_identified};
 use super::unsaved::ChangedPods;
 use crate::pod::status::revise_saved;
 use crate::pod::{Namespace, NodeName, Now, PodName, PodPool, PodUid, SourcePod};
@@ -73,37 +73,22 @@ pub fn save<'a>(
     node: &'a NodeName,
     pods: impl Iterator<Item = &'a [u8]>,
 ) -> io::Result<SavedFileId> {
-    let mut id = SavedFileId::default();
-    replace_file(directory, FILE, |output| {
-        // Writes bytes that the ID covers. They include the time, so it differs even if the pods are the same.
-        let mut write = |bytes: &[u8]| {
-            id.add(bytes);
-            output.write_all(bytes)
-        };
-
-        write(FORMAT)?;
-        write(&unix_seconds().to_be_bytes())?;
-        for block in std::iter::once(node.as_str().as_bytes()).chain(pods) {
-            write(&(block.len() as u64).to_be_bytes())?;
-            write(block)?;
-        }
-
-        output.write_all(&id.checksum.to_be_bytes())
-    })?;
-    Ok(id)
+    replace_identified(directory, FILE, |output| write(output, node, pods))
 }
 
-/// Appends the changed pods to the journal.
-///
-/// # Errors
-/// The journal would be larger than the file that it continues, someone else has changed one of the two, or
-/// the write fails. Save all pods then.
-pub(super) fn append(directory: &Path, journal: &mut JournalWriter, changed: &ChangedPods) -> io::Result<()> {
-    if read_id(directory)? != journal.base {
-        return Err(io::Error::other("another process has replaced the saved pods"));
+/// Writes the content of the file. It has the time, so its ID differs even if the pods are the same.
+pub(super) fn write<'a>(
+    output: &mut FileOutput<'_>,
+    node: &'a NodeName,
+    pods: impl Iterator<Item = &'a [u8]>,
+) -> io::Result<()> {
+    output.write_all(FORMAT)?;
+    output.write_all(&unix_seconds().to_be_bytes())?;
+    for block in std::iter::once(node.as_str().as_bytes()).chain(pods) {
+        output.write_all(&(block.len() as u64).to_be_bytes())?;
+        output.write_all(block)?;
     }
-    journal.append(directory, &blocks_of(changed), journal.base.length)?;
-    Ok(())
+    output.write_checksum()
 }
 
 /// The blocks of an entry of the journal.
@@ -112,15 +97,6 @@ pub(super) fn blocks_of(changed: &ChangedPods) -> Vec<&[u8]> {
         [uid.as_str().as_bytes(), record.as_ref().map_or(&[], |record| record.pod_bytes())]
     });
     blocks.collect()
-}
-
-/// Reads only the end of the file.
-fn read_id(directory: &Path) -> io::Result<SavedFileId> {
-    let file = File::open(directory.join(FILE))?;
-    let mut checksum = [0; size_of::<u32>()];
-    let length = file.metadata()?.len().saturating_sub(checksum.len() as u64);
-    file.read_exact_at(&mut checksum, length)?;
-    Ok(SavedFileId { length, checksum: u32::from_be_bytes(checksum) })
 }
 
 impl SavedPods {
@@ -224,6 +200,7 @@ mod tests {
     use super::*;
     use crate::pod::status::testing::condition;
     use crate::pod::testing::PodSketch;
+    use crate::state::replace_file;
 
     fn pod(uid: &str) -> SourcePod {
         PodSketch::new(uid).padding(100).source_pod()

@@ -3,7 +3,7 @@
 //! A server replaces such a file, or appends to it. So the bytes of a range do not change while it is open.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
@@ -29,7 +29,7 @@ impl FileRange {
     pub(super) fn after(prefix: &[u8], file: File) -> io::Result<Option<Self>> {
         let start = prefix.len() as u64;
         let mut found = Vec::new();
-        (&file).take(start).read_to_end(&mut found)?;
+        io::copy(&mut io::Read::take(&file, start), &mut found)?;
         if found != prefix {
             return Ok(None);
         }
@@ -92,5 +92,16 @@ impl FileRange {
         let mut bytes = [0; N];
         range.file.read_exact_at(&mut bytes, range.start)?;
         Ok(bytes)
+    }
+}
+
+/// Reading removes bytes from the front.
+impl io::Read for FileRange {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let wanted = buffer.len().min(usize::try_from(self.length).unwrap_or(usize::MAX));
+        let length = self.file.read_at(&mut buffer[..wanted], self.start)?;
+        self.start += length as u64;
+        self.length -= length as u64;
+        Ok(length)
     }
 }

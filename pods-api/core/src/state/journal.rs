@@ -8,15 +8,17 @@
 //! version without a journal can therefore replace that file, and leave the journal. Reading ends at the
 //! first entry that is not valid, so a save counts completely or not at all.
 
-use std::io::{self, Write};
+use std::io::{self, BufReader, BufWriter, Write};
 use std::path::Path;
 use std::time::SystemTime;
 
 use crc32fast::Hasher;
+use serde::de::DeserializeOwned;
 
 use super::directory::{LoadError, append_to_file, open_file, remove_file, replace_file};
 use super::file::unix_seconds;
 use super::file_range::FileRange;
+use super::journaled_file::{IdentifiedFile, PIECE_BYTES};
 
 const FORMAT: &[u8] = b"pods-api journal 1\n";
 
@@ -32,11 +34,19 @@ pub struct SavedFileId {
     pub(super) checksum: u32,
 }
 
+/// A block of an entry. Its length precedes it, so it must write the same bytes each time.
+pub(crate) trait JournalBlock {
+    fn write_to(&self, output: &mut impl Write) -> io::Result<()>;
+}
+
+/// Counts the bytes that are written to it.
+struct ByteCount(u64);
+
 /// Appends to the journal of one file.
 #[derive(Debug)]
-pub(crate) struct JournalWriter {
+pub(super) struct JournalWriter {
     name: String,
-    pub(super) base: SavedFileId,
+    base: SavedFileId,
     length: u64,
     /// The journal gets its file with the first entry.
     has_file: bool,
@@ -55,7 +65,7 @@ pub(crate) struct JournalEntry {
 
 impl SavedFileId {
     /// Covers the next bytes of the file, too.
-    pub(crate) fn add(&mut self, bytes: &[u8]) {
+    pub(super) fn add(&mut self, bytes: &[u8]) {
         let mut hasher = Hasher::new_with_initial(self.checksum);
         hasher.update(bytes);
         self.checksum = hasher.finalize();
@@ -63,9 +73,26 @@ impl SavedFileId {
     }
 }
 
+impl JournalBlock for &[u8] {
+    fn write_to(&self, output: &mut impl Write) -> io::Result<()> {
+        output.write_all(self)
+    }
+}
+
+impl Write for ByteCount {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 impl JournalWriter {
     /// Begins the journal of the new content of `file`, and removes that of the old one.
-    pub(crate) fn new(directory: &Path, file: &str, base: SavedFileId) -> io::Result<Self> {
+    pub(super) fn new(directory: &Path, file: &str, base: SavedFileId) -> io::Result<Self> {
         let name = journal_of(file);
         remove_file(directory, &name)?;
         Ok(Self { name, base, length: FORMAT.len() as u64, has_file: false })
@@ -74,20 +101,23 @@ impl JournalWriter {
     /// Appends one entry, and returns its size.
     ///
     /// # Errors
-    /// The journal would be larger than `max_bytes`, someone else has changed it, or the write fails. Replace
+    /// The journal would be larger than its file, someone else has changed it, or the write fails. Replace
     /// the file then, and begin a new journal.
-    pub(crate) fn append(&mut self, directory: &Path, blocks: &[&[u8]], max_bytes: u64) -> io::Result<u64> {
-        let entry_bytes = NUMBER_BYTES + body_length(blocks) + CHECKSUM_BYTES;
-        if self.length + entry_bytes > max_bytes {
+    pub(super) fn append(&mut self, directory: &Path, blocks: &[impl JournalBlock]) -> io::Result<u64> {
+        let lengths = lengths_of(blocks)?;
+        let entry_bytes = NUMBER_BYTES + body_length(&lengths) + CHECKSUM_BYTES;
+        if self.length + entry_bytes > self.base.length {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
 
         if self.has_file {
-            append_to_file(directory, &self.name, self.length, |file| write_entry(file, self.base, blocks))?;
+            append_to_file(directory, &self.name, self.length, |file| {
+                write_entry(file, self.base, blocks, &lengths)
+            })?;
         } else {
             replace_file(directory, &self.name, |file| {
                 file.write_all(FORMAT)?;
-                write_entry(file, self.base, blocks)
+                write_entry(file, self.base, blocks, &lengths)
             })?;
             self.has_file = true;
         }
@@ -148,6 +178,11 @@ impl JournalEntry {
         String::from_utf8(self.take_block()?.read()?).map_err(LoadError::unusable)
     }
 
+    /// Decodes a block of JSON while it is read.
+    pub(crate) fn take_json<T: DeserializeOwned>(&mut self) -> Result<T, LoadError> {
+        Ok(serde_json::from_reader(BufReader::with_capacity(PIECE_BYTES, self.take_block()?))?)
+    }
+
     pub(super) fn take_block(&mut self) -> Result<FileRange, LoadError> {
         self.blocks.take_block()
     }
@@ -157,23 +192,39 @@ fn journal_of(file: &str) -> String {
     format!("{file}.journal")
 }
 
-fn body_length(blocks: &[&[u8]]) -> u64 {
-    NUMBER_BYTES + blocks.iter().map(|block| NUMBER_BYTES + block.len() as u64).sum::<u64>()
+fn lengths_of(blocks: &[impl JournalBlock]) -> io::Result<Vec<u64>> {
+    let mut lengths = Vec::with_capacity(blocks.len());
+    for block in blocks {
+        let mut count = ByteCount(0);
+        block.write_to(&mut count)?;
+        lengths.push(count.0);
+    }
+    Ok(lengths)
 }
 
-fn write_entry(output: &mut impl Write, base: SavedFileId, blocks: &[&[u8]]) -> io::Result<()> {
-    output.write_all(&body_length(blocks).to_be_bytes())?;
-    let mut hasher = entry_hasher(base);
-    let mut write = |bytes: &[u8]| {
-        hasher.update(bytes);
-        output.write_all(bytes)
-    };
-    write(&unix_seconds().to_be_bytes())?;
-    for block in blocks {
-        write(&(block.len() as u64).to_be_bytes())?;
-        write(block)?;
+fn body_length(block_lengths: &[u64]) -> u64 {
+    NUMBER_BYTES + block_lengths.iter().map(|length| NUMBER_BYTES + length).sum::<u64>()
+}
+
+fn write_entry(
+    output: &mut impl Write,
+    base: SavedFileId,
+    blocks: &[impl JournalBlock],
+    lengths: &[u64],
+) -> io::Result<()> {
+    output.write_all(&body_length(lengths).to_be_bytes())?;
+
+    let mut checked = IdentifiedFile::new(&mut *output);
+    checked.id.checksum = entry_hasher(base).finalize();
+    let mut body = BufWriter::new(checked);
+    body.write_all(&unix_seconds().to_be_bytes())?;
+    for (block, length) in blocks.iter().zip(lengths) {
+        body.write_all(&length.to_be_bytes())?;
+        block.write_to(&mut body)?;
     }
-    output.write_all(&hasher.finalize().to_be_bytes())
+    let checksum = body.into_inner().map_err(io::IntoInnerError::into_error)?.id.checksum;
+
+    output.write_all(&checksum.to_be_bytes())
 }
 
 /// Begins the checksum of an entry. Its body comes next.
@@ -195,7 +246,9 @@ mod tests {
         let pod = PodSketch::new("a").source_pod();
         let changed = ChangedPods::from([("a".into(), Some(record_of(&pod, 1))), ("gone".into(), None)]);
         let mut entry = Vec::new();
-        write_entry(&mut entry, SavedFileId { length: 5, checksum: 7 }, &blocks_of(&changed)).unwrap();
+        let blocks = blocks_of(&changed);
+        let base = SavedFileId { length: 5, checksum: 7 };
+        write_entry(&mut entry, base, &blocks, &lengths_of(&blocks).unwrap()).unwrap();
 
         let block = |bytes: &[u8]| [&(bytes.len() as u64).to_be_bytes()[..], bytes].concat();
         let time = entry[8..16].to_vec();

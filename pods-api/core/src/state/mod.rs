@@ -17,6 +17,7 @@ mod directory;
 mod file;
 mod file_range;
 pub(crate) mod journal;
+pub(crate) mod journaled_file;
 mod node_name;
 mod owner;
 mod restore;

@@ -1,11 +1,7 @@
 //! Saves the served pods while the server runs. Runs on the thread `state`.
 //!
-//! A save appends the changed pods to the journal. To *fold* the journal is to write all pods to a new file,
-//! and to remove the journal. The saver folds it when it is as large as that file, so on average it writes
-//! each change twice.
-//!
-//! Until a fold, the files still have each deleted pod, with the secrets in its environment. So the saver
-//! also folds the journal when it is an hour old, and when the server stops.
+//! The pods are in a [`JournaledFile`]. Until its journal is folded, the files still have each deleted pod, with
+//! the secrets in its environment. So the saver also folds it when it is an hour old, and when the server stops.
 
 use std::io;
 use std::path::PathBuf;
@@ -20,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::boot::BootRecord;
 use super::file;
-use super::journal::JournalWriter;
+use super::journaled_file::{JournaledFile, JournaledSave};
 use super::unsaved::UnsavedPods;
 use crate::pod::{ArcCell, NodeName, Snapshot};
 
@@ -153,8 +149,7 @@ struct Saver {
     snapshots: Arc<ArcCell<Snapshot>>,
     unsaved: UnsavedPods,
     boot: BootRecord,
-    /// `None` before the first save, and after a failure.
-    journal: Option<JournalWriter>,
+    file: JournaledFile,
     /// When the journal must be folded. `None` while it has no entry.
     fold_at: Option<Instant>,
     report: Arc<ArcCell<SaveReport>>,
@@ -174,7 +169,7 @@ impl Saver {
             snapshots,
             unsaved,
             boot: BootRecord::current(),
-            journal: None,
+            file: JournaledFile::new(file::FILE),
             fold_at: None,
             report: Arc::new(ArcCell::new(report)),
         }
@@ -249,24 +244,25 @@ impl Saver {
         }
     }
 
-    /// Appends to the journal if possible, or else folds it. Returns the journal for the next save.
-    fn write(&mut self, now: Instant) -> io::Result<JournalWriter> {
-        // Both are taken for a fold, too: it replaces the journal, and its snapshot has the changes.
-        if let (Some(mut journal), Some(changed)) = (self.journal.take(), self.unsaved.take()) {
-            match file::append(&self.directory, &mut journal, &changed) {
-                Ok(()) => {
-                    self.fold_at.get_or_insert(now + MAX_JOURNAL_AGE);
-                    return Ok(journal);
-                }
-                Err(reason) => tracing::debug!(%reason, "folding the journal"),
+    /// Appends to the journal if possible, or else folds it.
+    fn write(&mut self, now: Instant) -> io::Result<()> {
+        // The snapshot of a fold is loaded after this, so it has these changes.
+        let changed = self.unsaved.take();
+        let blocks = changed.as_ref().map(file::blocks_of);
+        let saved = self.file.save(&self.directory, blocks.as_deref(), |output| {
+            let snapshot = self.snapshots.load_full();
+            file::write(output, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()))
+        })?;
+        match saved {
+            JournaledSave::Appended { .. } => {
+                self.fold_at.get_or_insert(now + MAX_JOURNAL_AGE);
+                Ok(())
+            }
+            JournaledSave::Folded(id) => {
+                self.fold_at = None;
+                self.boot.save(&self.directory, id)
             }
         }
-
-        self.fold_at = None;
-        let snapshot = self.snapshots.load_full();
-        let id = file::save(&self.directory, &self.node, snapshot.iter().map(|pod| pod.pod_bytes()))?;
-        self.boot.save(&self.directory, id)?;
-        JournalWriter::new(&self.directory, file::FILE, id)
     }
 
     /// Saves the pods. Returns how long to wait before the next save.
@@ -280,8 +276,7 @@ impl Saver {
 
         let mut report = (*self.report.load_full()).clone();
         let delay = match self.write(now) {
-            Ok(journal) => {
-                self.journal = Some(journal);
+            Ok(()) => {
                 report.saved_at = Some(Instant::now());
                 let had_problem = report.problem.take().is_some();
                 if had_problem {

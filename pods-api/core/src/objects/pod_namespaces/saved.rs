@@ -8,26 +8,25 @@
 //! because the next read has the same result.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufReader, Write};
+use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
 use pods_api_base::util::memory::ListBudget;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, json};
 
 use super::verdicts::{ProvenNamespace, Verdict, Verdicts};
 use crate::objects::ClusterObject;
 use crate::objects::saved::require_within;
 use crate::pod::{NamespaceUid, PodUid};
-use crate::state::journal::{JournalWriter, SavedFileId, SavedJournal};
-use crate::state::{LoadError, open_file, replace_file};
+use crate::state::journal::{JournalBlock, SavedJournal};
+use crate::state::journaled_file::{FileOutput, IdentifiedFile, JournaledFile, PIECE_BYTES};
+use crate::state::open_file;
 
 pub(super) const FILE: &str = "pod-namespaces";
-
-/// The file is written again when its journal is as large as the file, but at least this large.
-const MIN_JOURNAL_BYTES: u64 = 256 << 10;
 
 /// The verdicts that an earlier process has saved.
 #[derive(Debug, Clone, Default)]
@@ -38,17 +37,19 @@ pub(crate) struct SavedVerdicts {
 }
 
 /// Writes the file and its journal.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct VerdictFile {
-    /// What the two have, and the size of the file. `None` before the first save, and after a failure.
-    last: Option<(Arc<Verdicts>, JournalWriter, u64)>,
+    file: JournaledFile,
+    /// The verdicts of the last save.
+    last: Arc<Verdicts>,
 }
 
-/// The content of the file, or of a block of its journal.
-#[derive(Default, Serialize, Deserialize)]
-struct Changes {
+/// The content of the file, or of a block of its journal. A namespace is read as a [`SavedNamespace`], and
+/// written from a [`ProvenNamespace`].
+#[derive(Serialize, Deserialize)]
+struct Changes<N> {
     cluster: Option<String>,
-    namespaces: BTreeMap<String, Option<SavedNamespace>>,
+    namespaces: BTreeMap<String, Option<N>>,
     pods: BTreeMap<String, Option<String>>,
 }
 
@@ -67,19 +68,15 @@ impl SavedVerdicts {
     pub(super) fn load(directory: &Path, budget: ListBudget) -> Option<Self> {
         // The journal comes first. If a running server replaces the file meanwhile, that has all changes.
         let journal = SavedJournal::open(directory, FILE);
-        open_file(directory, FILE, |mut file| {
-            // The text and its content are in memory together.
-            let length = usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX);
-            require_within(length.saturating_mul(2), budget)?;
-            let mut text = Vec::new();
-            file.read_to_end(&mut text)?;
-            let id = id_of(&text);
-            let mut all: Changes = serde_json::from_slice(&text).map_err(LoadError::unusable)?;
-            drop(text);
+        open_file(directory, FILE, |file| {
+            require_within(usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX), budget)?;
+            let mut file = IdentifiedFile::new(file);
+            let mut all: Changes<SavedNamespace> =
+                serde_json::from_reader(BufReader::with_capacity(PIECE_BYTES, &mut file))?;
 
             if let Some(journal) = journal {
-                journal.replay(id, |mut entry| {
-                    all.apply(serde_json::from_str(&entry.take_text()?).map_err(LoadError::unusable)?);
+                journal.replay(file.id, |mut entry| {
+                    all.apply(entry.take_json()?);
                     Ok(())
                 });
             }
@@ -90,57 +87,55 @@ impl SavedVerdicts {
     /// Returns what a save and a load would give.
     #[cfg(test)]
     pub(crate) fn of(verdicts: &Verdicts) -> Self {
-        Changes::between(&Verdicts::default(), verdicts).into_saved()
+        let text = serde_json::to_vec(&Changes::between(&Verdicts::default(), verdicts)).unwrap();
+        serde_json::from_slice::<Changes<_>>(&text).unwrap().into_saved()
+    }
+}
+
+impl Default for VerdictFile {
+    fn default() -> Self {
+        Self { file: JournaledFile::new(FILE), last: Arc::default() }
     }
 }
 
 impl VerdictFile {
-    /// Appends what has changed since the last save, or else writes the file again. Returns the size of what it
-    /// has written.
+    /// Saves what has changed since the last save. Returns the size of what it has written.
     pub(super) fn save(&mut self, directory: &Path, new: Arc<Verdicts>) -> io::Result<u64> {
-        let Some((old, mut journal, file_bytes)) = self.last.take() else {
-            return self.replace(directory, new);
-        };
-        let changes = Changes::between(&old, &new);
+        let old = mem::replace(&mut self.last, new);
+        let new = &*self.last;
+        let changes = Some(Changes::between(&old, new)).filter(|changes| !changes.is_empty());
         // Without any namespace, the server may have lost its permission. Their labels then leave the disk.
-        if old.has_namespaces() && !new.has_namespaces() {
-            return self.replace(directory, new);
-        }
+        let has_lost_all = old.has_namespaces() && !new.has_namespaces();
+        let blocks = (!has_lost_all).then_some(changes.as_slice());
+        drop(old);
 
-        let is_unchanged = changes.pods.is_empty() && changes.namespaces.is_empty();
-        let appended = if is_unchanged {
-            Ok(0)
-        } else {
-            journal.append(directory, &[&serde_json::to_vec(&changes)?], file_bytes.max(MIN_JOURNAL_BYTES))
-        };
-        match appended {
-            Ok(bytes) => {
-                self.last = Some((new, journal, file_bytes));
-                Ok(bytes)
-            }
-            Err(reason) => {
-                tracing::debug!(name = FILE, %reason, "folding the journal");
-                self.replace(directory, new)
-            }
-        }
-    }
-
-    fn replace(&mut self, directory: &Path, verdicts: Arc<Verdicts>) -> io::Result<u64> {
-        let text = serde_json::to_vec(&Changes::between(&Verdicts::default(), &verdicts))?;
-        replace_file(directory, FILE, |file| file.write_all(&text))?;
-        let id = id_of(&text);
-        self.last = Some((verdicts, JournalWriter::new(directory, FILE, id)?, id.length));
-        Ok(id.length)
+        let write_all =
+            |output: &mut FileOutput<'_>| Changes::between(&Verdicts::default(), new).write_to(output);
+        Ok(self.file.save(directory, blocks, write_all)?.bytes())
     }
 }
 
-impl Changes {
-    /// The comparison skips the parts of the maps that are shared.
+impl JournalBlock for Changes<ProvenNamespace> {
+    fn write_to(&self, output: &mut impl Write) -> io::Result<()> {
+        Ok(serde_json::to_writer(output, self)?)
+    }
+}
+
+/// Copies the labels and the annotations of one namespace at a time.
+impl Serialize for ProvenNamespace {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        SavedNamespace::of(self).serialize(serializer)
+    }
+}
+
+impl Changes<ProvenNamespace> {
+    /// The comparison skips the parts of the maps that are shared. The result shares the namespaces.
     fn between(old: &Verdicts, new: &Verdicts) -> Self {
-        let mut changes = Self { cluster: new.cluster.as_ref().map(ToString::to_string), ..Self::default() };
+        let cluster = new.cluster.as_ref().map(ToString::to_string);
+        let mut changes = Self { cluster, namespaces: BTreeMap::new(), pods: BTreeMap::new() };
         for difference in old.namespaces.diff(&new.namespaces) {
             let (uid, namespace) = new_value(&difference);
-            changes.namespaces.insert(uid.to_string(), namespace.map(SavedNamespace::of));
+            changes.namespaces.insert(uid.to_string(), namespace.cloned());
         }
         for difference in old.pods.diff(&new.pods) {
             match new_value(&difference) {
@@ -154,6 +149,12 @@ impl Changes {
         changes
     }
 
+    fn is_empty(&self) -> bool {
+        self.namespaces.is_empty() && self.pods.is_empty()
+    }
+}
+
+impl Changes<SavedNamespace> {
     fn apply(&mut self, later: Self) {
         self.cluster = later.cluster;
         self.namespaces.extend(later.namespaces);
@@ -204,12 +205,6 @@ fn new_value<'a, K, V>(difference: &DiffItem<'a, 'a, K, V>) -> (&'a K, Option<&'
         DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => (key, Some(value)),
         DiffItem::Remove(key, _) => (key, None),
     }
-}
-
-fn id_of(text: &[u8]) -> SavedFileId {
-    let mut id = SavedFileId::default();
-    id.add(text);
-    id
 }
 
 #[cfg(test)]

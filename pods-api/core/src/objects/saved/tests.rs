@@ -22,7 +22,7 @@ impl Fixture {
     fn new(count: usize) -> Self {
         let current = SavedObjects { node: "n1".to_owned(), ..SavedObjects::default() };
         let mut fixture =
-            Self { directory: tempfile::tempdir().unwrap(), writer: ObjectWriter::default(), current };
+            Self { directory: tempfile::tempdir().unwrap(), writer: ObjectWriter::new(NAME), current };
         for number in 0..count {
             fixture.label(number, "first");
         }
@@ -41,7 +41,7 @@ impl Fixture {
     }
 
     fn save(&mut self) -> u64 {
-        self.writer.save(self.directory.path(), NAME, self.current.clone()).unwrap()
+        self.writer.save(self.directory.path(), self.current.clone()).unwrap()
     }
 
     fn load(&self) -> SavedObjects {
@@ -64,7 +64,7 @@ fn objects_in_the_first_format_are_read_and_written() {
 
     fixture.current = fixture.load();
     assert!(fixture.current.objects["a"].has_labels(&Selector::parse("team=red").unwrap()));
-    fixture.writer = ObjectWriter::default();
+    fixture.writer = ObjectWriter::new(NAME);
     fixture.save();
     assert_eq!(fs::read_to_string(path).unwrap(), text);
 }
@@ -135,4 +135,12 @@ fn objects_beyond_the_limit_are_not_read_and_stay_on_the_disk() {
         None
     );
     assert_eq!(fixture.load(), fixture.current);
+}
+
+#[test]
+fn objects_leave_the_disk_when_the_cache_has_dropped_them() {
+    let mut fixture = Fixture::new(10);
+    fixture.current = SavedObjects { node: "n1".to_owned(), ..SavedObjects::default() };
+    fixture.save();
+    assert!(fixture.file().objects.is_empty() && !fixture.directory.path().join(JOURNAL).exists());
 }
