@@ -3,7 +3,7 @@
 //! A log shipper looks up a pod's metadata after the pod is gone. Tombstones expire after the time in the
 //! store's configuration. Beyond [`MAX_TOMBSTONES`] or 32 MiB, the oldest are dropped earlier. Only
 //! the store's thread changes them, and they are never saved. But a saved pod that has gone while no server ran
-//! gets one.
+//! gets one, if the cluster is still the same.
 
 use std::net::IpAddr;
 use std::ops::Bound;

@@ -103,8 +103,7 @@ pub enum Update {
         pods: Vec<SourcePod>,
     },
     /// The pods that clients got before a restart. A late report does not undo their statuses, and those that
-    /// no source has any more become deleted pods.
-    /// Must be the first update.
+    /// no source has any more become deleted pods, if the cluster is the same. Must be the first update.
     Shown(Vec<SourcePod>),
     /// The pods that had a deletion timestamp before a restart. Those that still run are served until they
     /// have ended, even if no source has them. Must come before the first [`Update::LiveSet`].

@@ -3,6 +3,8 @@
 use std::mem;
 use std::sync::Arc;
 
+use pods_api_base::wire::PodView;
+
 use super::{EventSink, Now, StoreWriter};
 use crate::pod::update::{SourceId, SourcePod};
 
@@ -41,6 +43,10 @@ impl<S: EventSink> StoreWriter<S> {
 
     /// Turns the saved pods that have gone while no server ran into deleted pods, so that a log shipper still
     /// finds them. Does nothing until the pods of the API server and of all required sources are there.
+    ///
+    /// The node may have joined another cluster meanwhile, whose clients must not get these pods. Only a saved
+    /// pod that the sources still have shows that the cluster is the same. A static pod shows nothing, because
+    /// its UID follows from its manifest.
     pub(super) fn delete_missing_saved_pods(&mut self, now: Now) {
         if self.delivered.contains(&SourceId::ApiServer) {
             self.has_api_pods = true;
@@ -48,7 +54,14 @@ impl<S: EventSink> StoreWriter<S> {
         if !self.has_api_pods || !self.readiness.is_ready_with(&self.delivered) {
             return;
         }
-        for (uid, pod) in mem::take(&mut self.saved) {
+        let saved = mem::take(&mut self.saved);
+        let is_static = |pod: &SourcePod| PodView::of_metadata(&pod.pod).is_static();
+        let is_same_cluster =
+            saved.iter().any(|(uid, pod)| !is_static(pod) && self.sources.served(uid).is_some());
+        if !is_same_cluster {
+            return;
+        }
+        for (uid, pod) in saved {
             if self.table.get(uid.as_str()).is_none() && self.tombstones.get(uid.as_str()).is_none() {
                 self.upsert(&pod, None, now);
                 self.move_to_tombstones(&uid, now);

@@ -1,4 +1,5 @@
 mod arrival;
+mod former_cluster;
 mod kubelet;
 mod kubelet_restart;
 mod saved_text;

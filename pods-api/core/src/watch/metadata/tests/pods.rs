@@ -267,15 +267,16 @@ fn static_pod_follows_the_watch_until_it_is_deleted() {
 fn saved_pod_that_has_gone_is_a_deleted_pod_with_only_its_saved_verdict() {
     let (first, _) = Server::with_shop();
     let mut server = Server::new();
-    server.send(Update::Shown(vec![pod("web", "shop", 10), pod("undecided", "shop", 10)]));
-    server.list_pods(Vec::new());
+    let stays = || pod("stays", "shop", 10);
+    server.send(Update::Shown(vec![pod("web", "shop", 10), pod("undecided", "shop", 10), stays()]));
+    server.list_pods(vec![stays()]);
     let snapshot = server.snapshots.load_full();
-    assert_eq!((snapshot.len(), snapshot.tombstones().len()), (0, 2));
+    assert_eq!((snapshot.len(), snapshot.tombstones().len()), (1, 2));
 
     server.decider.restore(first.saved_verdicts());
     server.objects.get(Namespace).start(&"n1".into());
     server.list_consistently(&[shop(1, "red")]);
-    assert_eq!(server.told(), ["web in shop1"]);
+    assert_eq!(server.told(), ["stays web in shop1"]);
     assert!(server.start_read().is_none());
 }
 
