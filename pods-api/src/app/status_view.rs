@@ -134,7 +134,7 @@ impl StatusView {
         if let Some(kubernetes) = self.kubernetes() {
             checks.push(kubernetes.status());
             if let Some(agents) = &kubernetes.agents {
-                checks.push(agents.check(&store.load()));
+                checks.extend(agents.check(&store.load()));
             }
         }
 

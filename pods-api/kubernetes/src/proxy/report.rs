@@ -39,8 +39,14 @@ impl AgentProxy {
 
     /// Returns the check `agents` of `pods-api doctor`: a description of the service accounts and the pods of
     /// agents, and then the problems. The check is degraded if there is a problem.
-    pub fn check(&self, pods: &Snapshot) -> ReadinessCheck {
+    ///
+    /// `None` on a node without moved agents. The TLS listener always has a proxy, also if only callers with an
+    /// entry use it.
+    pub fn check(&self, pods: &Snapshot) -> Option<ReadinessCheck> {
         let mut accounts = self.accounts.all();
+        if accounts.is_empty() && pods.agents().next().is_none() {
+            return None;
+        }
         accounts.sort_by(|one, other| one.name.cmp(&other.name));
 
         // These pods have the label, but have never called. That is a problem only if they were not injected.
@@ -71,7 +77,7 @@ impl AgentProxy {
 
         let state = if problems.is_empty() { CheckState::Ok } else { CheckState::Degraded };
         lines.extend(problems);
-        ReadinessCheck { name: "agents".to_owned(), state, detail: lines.join("\n    ") }
+        Some(ReadinessCheck { name: "agents".to_owned(), state, detail: lines.join("\n    ") })
     }
 
     /// The problems that concern all agents.

@@ -141,7 +141,7 @@ impl Node {
 
     #[track_caller]
     fn assert_reports(&self, text: &str) {
-        let report = self.proxy.check(&self.api.service.store.load()).detail;
+        let report = self.proxy.check(&self.api.service.store.load()).unwrap().detail;
         assert!(report.contains(text), "{report}");
     }
 }

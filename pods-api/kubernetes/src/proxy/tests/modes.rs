@@ -242,7 +242,7 @@ async fn agent_that_writes_a_lease_is_pointed_out() {
     let node = Node::start(&[]);
     let lease = "/apis/coordination.k8s.io/v1/namespaces/shop/leases/leader";
     node.get(lease).await;
-    assert!(!node.proxy.check(&node.api.service.store.load()).detail.contains("Lease"));
+    assert!(!node.proxy.check(&node.api.service.store.load()).unwrap().detail.contains("Lease"));
     node.send("PUT", lease).await;
     node.assert_reports("it writes a Lease, but gets only the pods of this node");
 }
