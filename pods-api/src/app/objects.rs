@@ -63,6 +63,7 @@ impl ObjectTasks {
         let store = pipeline.store.clone();
         let limit = list_limit(pipeline.memory.clone()).of_namespaces(move || store.load().held_bytes());
 
+        self.follower.spawn(pipeline.lists.follow(objects.clone()));
         if let Some((node, authorities)) = self.source.clone() {
             let sources = PodSources {
                 pods: pods.clone(),

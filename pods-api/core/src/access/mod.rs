@@ -40,6 +40,6 @@ pub use rate::{RateClass, RateConfig, RateLimited};
 pub use resource::{Exhausted, Resource, ResourceLimits, Scope};
 pub use rule::{Rule, RuleError, Subject};
 pub(crate) use shares::CommonLimit;
-pub use shares::{Share, Shares, Taken};
+pub use shares::{IdleCount, Share, Shares, Taken, UnreadPart};
 pub(crate) use usage::UsageMeter;
 pub use usage::{MeteredConnection, UsageSource, UsageTotals};

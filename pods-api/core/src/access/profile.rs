@@ -9,8 +9,6 @@ use std::sync::LazyLock;
 use pods_api_base::wire::Mask;
 use pods_api_base::wire::annotations::OBJECT_COPIES;
 
-use super::grant::Grant;
-
 const CONTAINERS: &[&str] = &["spec.containers", "spec.initContainers", "spec.ephemeralContainers"];
 const CONTAINER_STATUSES: &[&str] =
     &["status.containerStatuses", "status.initContainerStatuses", "status.ephemeralContainerStatuses"];
@@ -70,14 +68,6 @@ impl FromStr for Profile {
     }
 }
 
-impl Grant {
-    /// The annotations that the rule hides because they are copies of their object. A rule that hides them in
-    /// pods also hides their `managedFields`.
-    pub fn hidden_copies(&self) -> &'static [&'static str] {
-        if self.require_visible(["spec"]).is_ok() { &[] } else { &OBJECT_COPIES }
-    }
-}
-
 /// Removes the metadata that can have copies of the spec, unless `fields` has the whole spec.
 pub(super) fn without_copies(fields: &Mask) -> Mask {
     // Looking up a path needs the schema, whose memory the standby can do without.
@@ -120,11 +110,6 @@ mod tests {
             ("profile=no-env,fields=metadata+spec", true),
         ] {
             let grant = format!("uid=7,{options}").parse::<Rule>().unwrap().grant;
-            assert_eq!(
-                grant.hidden_copies(),
-                if hides_copies { &OBJECT_COPIES[..] } else { &[] },
-                "{options}"
-            );
             let annotations = OBJECT_COPIES.map(|name| format!("metadata.annotations.`{name}`"));
             for path in annotations.iter().map(String::as_str).chain(["metadata.managedFields"]) {
                 assert_eq!(grant.visible_fields.contains(path), !hides_copies, "{options}: {path}");

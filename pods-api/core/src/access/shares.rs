@@ -6,12 +6,16 @@
 //! caller counts with at most its share in the total. A connection looks up the share once, under a lock.
 //! Taking and returning are atomic additions.
 
+mod pace;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use pods_api_base::util::lock;
 
+use self::pace::Pace;
+pub use self::pace::{IdleCount, UnreadPart};
 use super::peer::PeerKey;
 use super::rate::{CallerBuckets, RateClass, RateConfig, RateLimited, RateLimits};
 use super::resource::{Exhausted, Resource, ResourceLimits, Scope};
@@ -59,6 +63,7 @@ pub struct Share {
     buckets: CallerBuckets,
     /// See [`Share::take_turn`].
     turn: tokio::sync::Mutex<()>,
+    pace: Pace,
 }
 
 /// An amount of a resource, taken from a share. Dropping it returns the amount.
@@ -197,7 +202,7 @@ impl Totals {
 
 impl Share {
     fn new(totals: Arc<Totals>, buckets: CallerBuckets) -> Self {
-        Self { totals, held: Default::default(), buckets, turn: Default::default() }
+        Self { totals, held: Default::default(), buckets, turn: Default::default(), pace: Pace::default() }
     }
 
     /// Creates a share with the default limits that no other caller affects, for tests and benchmarks.
@@ -213,8 +218,8 @@ impl Share {
         self.buckets.take(class)
     }
 
-    /// Waits for the next turn of this caller. Each caller has one turn in each round of the runtime, so that
-    /// a thousand calls of one caller hardly delay those of others.
+    /// Waits for the next turn of this caller on the control thread. Each caller has one turn in each round of
+    /// the runtime, so that a thousand calls of one caller hardly delay those of others.
     pub async fn take_turn(&self) {
         let _turn = self.turn.lock().await;
         tokio::task::yield_now().await;
@@ -250,14 +255,22 @@ impl Share {
     /// # Errors
     /// When the caller has used up its share, or all callers together have used up the resource.
     pub fn check(&self, resource: Resource) -> Result<(), Exhausted> {
+        match self.reached_limit(resource) {
+            Some(scope) => Err(self.totals.exhaust(resource, scope)),
+            None => Ok(()),
+        }
+    }
+
+    /// Which limit of a resource is reached, if any.
+    fn reached_limit(&self, resource: Resource) -> Option<Scope> {
         let index = resource as usize;
         let totals = &*self.totals;
         if self.held(resource) >= totals.caller_limits[index] {
-            Err(totals.exhaust(resource, Scope::Peer))
+            Some(Scope::Peer)
         } else if totals.held[index].load(Ordering::Relaxed) >= totals.server_limits[index] {
-            Err(totals.exhaust(resource, Scope::Server))
+            Some(Scope::Server)
         } else {
-            Ok(())
+            None
         }
     }
 

@@ -1,12 +1,14 @@
 //! The objects of one kind, and their last changes. No I/O.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
 use tokio::time::Instant;
 
+use super::listed::OutdatedObjects;
 use super::object::{ClusterObject, ObjectKind};
 use super::saved::SavedObjects;
 use crate::apiserver::SLOW_RESPONSE;
@@ -37,6 +39,8 @@ pub struct CachedObjects {
     pub objects: ObjectsByName,
     /// The memory that the objects take.
     pub(super) bytes: usize,
+    /// Gets each state that leaves `objects`.
+    pub(super) outdated: OutdatedObjects,
     /// The objects have all changes up to this version. 0 if there was no list.
     pub version: Revision,
     /// Counts how often the objects were replaced. Each replacement expires the open watches.
@@ -236,7 +240,9 @@ impl CachedObjects {
         } else {
             self.bytes = objects.values().map(|object| object.memory_bytes()).sum();
             self.cluster = cluster_uid(&objects);
-            self.objects = objects;
+            for old in mem::replace(&mut self.objects, objects).values() {
+                self.mark_if_outdated(old);
+            }
             self.oldest = version;
             self.gap = None;
             self.history.clear();
@@ -257,7 +263,10 @@ impl CachedObjects {
             self.bytes += after.memory_bytes();
             self.objects.insert(after.name.clone(), after.clone())
         };
-        self.bytes -= before.as_deref().map_or(0, ClusterObject::memory_bytes);
+        if let Some(before) = &before {
+            self.bytes -= before.memory_bytes();
+            self.mark_if_outdated(before);
+        }
         self.version = Revision(after.version);
         if &*after.name == SYSTEM_NAMESPACE {
             self.cluster = cluster_uid(&self.objects);
@@ -272,6 +281,13 @@ impl CachedObjects {
         }
         self.history_bytes += after.text_bytes();
         self.history.push_back(ObjectChange { before, after, is_deleted });
+    }
+
+    /// A list or an event can bring the state that the cache has had already.
+    fn mark_if_outdated(&self, old: &Arc<ClusterObject>) {
+        if !self.objects.get(&old.name).is_some_and(|new| Arc::ptr_eq(new, old)) {
+            self.outdated.mark(old);
+        }
     }
 
     /// Keeps those of these deleted namespaces that have pods on this node. Forgets the earlier ones whose pods have
@@ -303,6 +319,20 @@ impl CachedObjects {
             let deleted = self.deleted.get(name)?;
             deleted.has_pod_in(pods).then_some(&deleted.object)
         })
+    }
+
+    /// Returns the last version at which an object is known to be as it was at `version`.
+    ///
+    /// A get returns the version of the object's last change, which can be far older than the history. A watch
+    /// of that object can begin at the result instead.
+    pub fn unchanged_until(&self, name: &str, version: Revision) -> Revision {
+        let first = self.history.partition_point(|change| change.after.version <= version.0);
+        let (state, until) = match self.history.range(first..).find(|change| *change.after.name == *name) {
+            Some(change) => (change.before.as_ref(), Revision(change.after.version.saturating_sub(1))),
+            None => (self.objects.get(name), self.version),
+        };
+        let is_unchanged = state.is_some_and(|object| object.version <= version.0);
+        if is_unchanged { version.max(until) } else { version }
     }
 
     /// The changes after a version, the oldest first. The version can be newer than the objects.

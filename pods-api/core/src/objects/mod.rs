@@ -7,6 +7,7 @@
 mod cached;
 mod convert;
 mod follow;
+mod listed;
 mod object;
 pub mod pod_namespaces;
 mod protobuf;
@@ -26,6 +27,8 @@ use tokio::time::timeout_at;
 pub(crate) use self::cached::ReadStart;
 pub use self::cached::{CachedObjects, FollowProblem, ObjectsByName, ObjectsState, VersionExpired};
 pub use self::convert::decode;
+pub use self::listed::ListedObject;
+use self::listed::OutdatedObjects;
 pub use self::object::{ClusterObject, ObjectKind};
 use pods_api_base::util::blocking::Blocking;
 use pods_api_base::util::lock;
@@ -53,6 +56,8 @@ pub struct ObjectCache {
     pub kind: ObjectKind,
     /// [`ObjectCache::follow`] writes it. Requests, watches and reports read it.
     cached: Sender<CachedObjects>,
+    /// That of `cached`, for readers that take no lock.
+    outdated: OutdatedObjects,
     /// `None` without a state directory.
     file: Option<SavedFile>,
 }
@@ -77,6 +82,11 @@ impl ClusterObjects {
     /// The memory that the namespaces take.
     pub fn namespace_bytes(&self) -> usize {
         self.namespaces.borrow().bytes
+    }
+
+    /// The bytes of the replaced and deleted objects that lists have yet to send.
+    pub(crate) fn outdated_bytes(&self) -> usize {
+        self.node.outdated.bytes() + self.namespaces.outdated.bytes()
     }
 
     /// From the first request for a kind on, restores its saved objects and follows the API server. Never returns.
@@ -115,7 +125,8 @@ impl fmt::Debug for ClusterObjects {
 impl ObjectCache {
     pub fn new(kind: ObjectKind, state_directory: Option<&Path>) -> Self {
         let file = state_directory.map(|directory| SavedFile::new(directory, kind.resource()));
-        Self { kind, cached: Sender::default(), file }
+        let cached = CachedObjects::default();
+        Self { kind, outdated: cached.outdated.clone(), cached: Sender::new(cached), file }
     }
 
     /// Starts to follow the API server if this is the first request.
@@ -155,6 +166,11 @@ impl ObjectCache {
 
     pub fn contains(&self, name: &str) -> bool {
         self.cached.borrow().objects.contains_key(name)
+    }
+
+    /// Keeps one of the objects for a list.
+    pub fn keep_for_list(&self, object: &Arc<ClusterObject>) -> ListedObject {
+        self.outdated.list(object)
     }
 
     /// Reads the saved objects into the cache.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
-use crate::pod::{ClusterSign, NamespaceUid, Revision, Selector};
+use crate::pod::{ClusterSign, ListedState, NamespaceUid, Revision, Selector};
 
 /// What an object takes beside its texts: its struct, its entry in the map, and the headers of its allocations.
 const OVERHEAD_BYTES: usize = 256;
@@ -31,6 +31,8 @@ pub struct ClusterObject {
     pub metadata: Box<str>,
     /// The JSON text after it: the other members, each after a comma, and the closing brace.
     pub rest: Box<str>,
+    #[serde(skip)]
+    pub(super) listed: ListedState,
 }
 
 /// The members of the metadata that gRPC clients get, beside the name.
@@ -102,7 +104,14 @@ impl ClusterObject {
         rest: &str,
     ) -> Option<Self> {
         let labels = RawValue::to_owned(&to_raw_value(labels).ok()?);
-        Some(Self { name: name.into(), version, labels, metadata: metadata.into(), rest: rest.into() })
+        Some(Self {
+            name: name.into(),
+            version,
+            labels,
+            metadata: metadata.into(),
+            rest: rest.into(),
+            listed: ListedState::default(),
+        })
     }
 
     /// Whether the object has the labels that a selector asks for.
@@ -135,6 +144,7 @@ impl ClusterObject {
             labels: self.labels.clone(),
             metadata: json_text(&metadata.into()).into(),
             rest: self.rest.clone(),
+            listed: ListedState::default(),
         })
     }
 

@@ -12,30 +12,55 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::byte_meter::Charge;
 use super::record::Record;
 
-/// The bit of [`BufferUse::state`] that is set once the pod is outdated. The other bits count the lists.
+/// The bit of a [`ListedState`] that is set once its owner is outdated. The other bits count the lists.
 const OUTDATED: u32 = 1 << 31;
+
+/// Whether a pod or another object is outdated, and how many lists have yet to send it.
+///
+/// It is one word, so that exactly one thread sees each time at which its owner begins or ceases to count for
+/// the lists. Relaxed, because no other memory depends on it.
+#[derive(Debug, Default)]
+pub(crate) struct ListedState(AtomicU32);
 
 /// Counts the buffer of a record in the meter: for the lists, or with all other pods.
 #[derive(Debug)]
 pub(super) struct BufferUse {
     charge: Charge,
-    /// One word, so that exactly one thread sees each change between the two counts. Relaxed, because no
-    /// other memory depends on it.
-    state: AtomicU32,
+    state: ListedState,
 }
 
 /// A pod that a list has yet to send.
 #[derive(Debug)]
 pub struct ListedRecord(Arc<Record>);
 
+impl ListedState {
+    /// Returns whether the owner counts for the lists from now on.
+    pub(crate) fn mark_outdated(&self) -> bool {
+        (1..OUTDATED).contains(&self.0.fetch_or(OUTDATED, Ordering::Relaxed))
+    }
+
+    /// Returns whether the owner counts for the lists from now on.
+    pub(crate) fn add_list(&self) -> bool {
+        self.0.fetch_add(1, Ordering::Relaxed) == OUTDATED
+    }
+
+    /// Returns whether the owner has counted for the lists until now.
+    pub(crate) fn remove_list(&self) -> bool {
+        self.0.fetch_sub(1, Ordering::Relaxed) == OUTDATED + 1
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= OUTDATED
+    }
+}
+
 impl BufferUse {
     pub(super) fn new(charge: Charge) -> Self {
-        Self { charge, state: AtomicU32::new(0) }
+        Self { charge, state: ListedState::default() }
     }
 
     pub(super) fn mark_outdated(&self) {
-        let before = self.state.fetch_or(OUTDATED, Ordering::Relaxed);
-        let was_current_and_listed = (1..OUTDATED).contains(&before);
+        let was_current_and_listed = self.state.mark_outdated();
         if was_current_and_listed {
             self.charge.move_to_lists();
         }
@@ -45,7 +70,7 @@ impl BufferUse {
 impl ListedRecord {
     pub fn new(record: &Arc<Record>) -> Self {
         let buffer = record.buffer_use();
-        let is_first_list_of_outdated = buffer.state.fetch_add(1, Ordering::Relaxed) == OUTDATED;
+        let is_first_list_of_outdated = buffer.state.add_list();
         if is_first_list_of_outdated {
             buffer.charge.move_to_lists();
         }
@@ -57,9 +82,8 @@ impl ListedRecord {
     }
 
     /// The size of the pod if it is outdated, and otherwise 0.
-    pub(crate) fn outdated_bytes(&self) -> usize {
-        let is_outdated = self.0.buffer_use().state.load(Ordering::Relaxed) >= OUTDATED;
-        if is_outdated { self.0.held_bytes() } else { 0 }
+    pub fn outdated_bytes(&self) -> usize {
+        if self.0.buffer_use().state.is_outdated() { self.0.held_bytes() } else { 0 }
     }
 }
 
@@ -74,7 +98,7 @@ impl Deref for ListedRecord {
 impl Drop for ListedRecord {
     fn drop(&mut self) {
         let buffer = self.0.buffer_use();
-        let is_last_list_of_outdated = buffer.state.fetch_sub(1, Ordering::Relaxed) == OUTDATED + 1;
+        let is_last_list_of_outdated = buffer.state.remove_list();
         if is_last_list_of_outdated {
             buffer.charge.move_from_lists();
         }

@@ -80,6 +80,7 @@ pub(crate) use chunk_pages::PageLayout;
 pub use cluster::{ClusterFacts, PodFeed};
 pub(crate) use list::ListPiece;
 pub use listed::ListedRecord;
+pub(crate) use listed::ListedState;
 pub use mask_cache::{CachedAnswer, MaskCache};
 pub(crate) use snapshot::SnapshotCursor;
 pub use undecodable::Undecodable;

@@ -187,7 +187,7 @@ impl Service {
 
     /// Logs that the server has ended a list before its last pod.
     pub fn log_broken_list(&self, peer: &Peer, reason: &dyn Display) {
-        self.refusals.log(peer, &self.store, "a list of pods broke off", reason);
+        self.refusals.log(peer, &self.store, "a list broke off", reason);
     }
 
     /// Counts and logs a call that a limit refuses.

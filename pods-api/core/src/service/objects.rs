@@ -1,24 +1,67 @@
 //! Decides which of the namespaces and the Node a caller may read as whole objects.
+//!
+//! No rule hides a part of such an object. An agent can send it to the API server as an update, which would
+//! remove that part. And an annotation that is a copy of the object has nothing that the object does not show.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+
+use pods_api_base::util::lock;
 
 use super::admission::Service;
 use super::caller::Caller;
 use super::refusal::Refusal;
-use crate::access::{ClusterResource, Grant};
+use crate::access::{AccountName, ClusterResource, Grant};
 use crate::objects::ObjectKind;
-use crate::pod::Namespace;
+use crate::pod::{Namespace, Revision};
 
 /// What a caller sees of the objects of one kind. The default is everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VisibleObjects {
     /// `None` for all objects.
     names: Option<BTreeSet<Namespace>>,
-    /// The annotations that are left out.
-    pub hidden_annotations: &'static [&'static str],
     /// Whether the errors of the API server are left out. They can name addresses and files of the node.
     pub hides_errors: bool,
+}
+
+/// Makes an informer of namespaces list again when its grant may have changed.
+///
+/// Another grant can show other namespaces, and no event says so. The resource versions are those of the API
+/// server, so they do not show under which grant a client has got them. A watch can therefore resume only
+/// under a grant under which this server has sent a list.
+///
+/// Only the thread `http` locks it.
+#[derive(Debug, Default)]
+pub struct ListedGrants(Mutex<Vec<ListedGrant>>);
+
+#[derive(Debug)]
+struct ListedGrant {
+    grant: Arc<Grant>,
+    /// The account of the entry, and the revision of the store at the list. `None` for a rule.
+    entry: Option<(AccountName, Revision)>,
+}
+
+impl ListedGrants {
+    /// Records that a caller with this grant gets a list of namespaces.
+    pub fn insert(&self, service: &Service, caller: &Caller, grant: &Arc<Grant>) {
+        let account = caller.decision().and_then(|decision| decision.entry()?.account.clone());
+        let entry = account.map(|account| (account, service.store.load().revision()));
+        let mut listed = lock(&self.0);
+        listed.retain(|known| known.grant != *grant && known.is_current(service));
+        listed.push(ListedGrant { grant: grant.clone(), entry });
+    }
+
+    pub fn contains(&self, service: &Service, grant: &Grant) -> bool {
+        lock(&self.0).iter().any(|known| *known.grant == *grant && known.is_current(service))
+    }
+}
+
+impl ListedGrant {
+    /// An entry can have changed and changed back, and its agent can have listed in between.
+    fn is_current(&self, service: &Service) -> bool {
+        let entries = service.policy.entries();
+        self.entry.as_ref().is_none_or(|(account, revision)| !entries.has_expired(account, *revision))
+    }
 }
 
 impl Service {
@@ -45,7 +88,6 @@ impl VisibleObjects {
     pub fn of(grant: &Grant, kind: ObjectKind) -> Self {
         Self {
             names: if kind == ObjectKind::Namespace { grant.namespaces.clone() } else { None },
-            hidden_annotations: grant.hidden_copies(),
             hides_errors: !grant.is_unrestricted(),
         }
     }

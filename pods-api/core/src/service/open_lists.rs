@@ -3,10 +3,10 @@
 //! A list has the pods of one revision, so it keeps their old states if they change before it has sent them.
 //! These outdated pods can use what unfinished requests and unread answers leave of their limit. Beyond that,
 //! the list that keeps the most ends. So a list of any size is sent while its pods stay as they are, and
-//! outdated pods never make the server refuse a call.
+//! outdated pods never make the server refuse a call. The same holds for the namespaces and the Node.
 //!
-//! The limit is checked after each publication and before each call. The thread that finds it exceeded drops
-//! the pods itself, because the thread of a list does nothing while its client does not read.
+//! The limit is checked after each change and before each call. The thread that finds it exceeded drops the
+//! pods itself, because the thread of a list does nothing while its client does not read.
 //!
 //! While the pods of a list are current, it needs no memory for them, so its size says nothing about its
 //! cost. If a list counted with its size, a few slow callers would lock out all others. If it counted with at
@@ -16,11 +16,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use pods_api_base::util::lock;
 
 use crate::access::{CommonLimit, Resource, Share, Shares, Taken};
+use crate::objects::{ClusterObjects, ListedObject, ObjectKind};
 use crate::pod::{ByteMeter, EventSink, ListPiece, ListedRecord, PodChange, Snapshot};
 
 /// A caller's share has room for at least this many unread lists that are queued as a whole.
@@ -33,7 +34,7 @@ pub struct OpenLists(Arc<ListRegistry>);
 /// The server has ended a list, to free its outdated pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the pods have changed before the client had read them, and their old states exceed what is left of {} KiB \
+    "the objects have changed before the client had read them, and their old states exceed what is left of {} KiB \
      (--max-pinned-bytes); list again, and read faster",
     .limit_bytes >> 10
 )]
@@ -43,7 +44,13 @@ pub struct ListEnded {
 
 /// What a list sends in one step.
 pub trait ListItem: Send + 'static {
-    fn pods(&self) -> &[ListedRecord];
+    /// The size of its pods or objects that have been replaced or deleted.
+    fn outdated_bytes(&self) -> usize;
+
+    /// The memory of its references to them.
+    fn reference_bytes(&self) -> usize {
+        size_of_val(self)
+    }
 }
 
 /// What a list has yet to send. Dropping it closes the list.
@@ -58,6 +65,8 @@ pub struct OpenList<T> {
 #[derive(Debug)]
 struct ListRegistry {
     meter: ByteMeter,
+    /// Set before the first client, if the server caches objects.
+    objects: OnceLock<Arc<ClusterObjects>>,
     limit: CommonLimit,
     /// Locked for a moment to open or close a list, and to copy the entries.
     open: Mutex<RegisteredLists>,
@@ -90,7 +99,31 @@ impl OpenLists {
     #[must_use]
     pub fn new(meter: ByteMeter, shares: &Shares) -> Self {
         let limit = shares.common_limit(Resource::Bytes);
-        Self(Arc::new(ListRegistry { meter, limit, open: Mutex::default(), ending: Mutex::default() }))
+        Self(Arc::new(ListRegistry {
+            meter,
+            objects: OnceLock::new(),
+            limit,
+            open: Mutex::default(),
+            ending: Mutex::default(),
+        }))
+    }
+
+    /// Counts the outdated namespaces and Nodes, too. The result checks the limit after each of their changes,
+    /// until it is dropped.
+    pub fn follow(&self, objects: Arc<ClusterObjects>) -> impl Future<Output = ()> + use<> {
+        let [mut node, mut namespaces] = ObjectKind::ALL.map(|kind| objects.get(kind).subscribe());
+        let _ = self.0.objects.set(objects);
+        let lists = self.clone();
+        async move {
+            loop {
+                // The registry keeps the senders, so neither wait fails.
+                tokio::select! {
+                    _ = node.changed() => {}
+                    _ = namespaces.changed() => {}
+                }
+                lists.enforce_limit();
+            }
+        }
     }
 
     /// The size of the largest list that a protocol may queue as a whole, without opening it here.
@@ -98,9 +131,9 @@ impl OpenLists {
         self.0.limit.share() / QUEUED_LISTS
     }
 
-    /// The bytes of the outdated pods that the lists have yet to send.
+    /// The bytes of the outdated pods and objects that the lists have yet to send.
     pub fn outdated_bytes(&self) -> usize {
-        self.0.meter.bytes_of_lists()
+        self.0.meter.bytes_of_lists() + self.0.objects.get().map_or(0, |objects| objects.outdated_bytes())
     }
 
     /// Opens a list for the caller that has `share`. If the server ends the list, it calls `report`, on any
@@ -112,7 +145,7 @@ impl OpenLists {
         report: impl Fn(ListEnded) + Send + Sync + 'static,
     ) -> OpenList<T> {
         let mut references = share.take_none(Resource::Bytes);
-        references.set(items.iter().map(|item| size_of_val(item) + size_of_val(item.pods())).sum());
+        references.set(items.iter().map(T::reference_bytes).sum());
         let unsent = Arc::new(UnsentItems { items: Mutex::new(Ok(items)), report: Box::new(report) });
 
         let mut open = lock(&self.0.open);
@@ -178,15 +211,25 @@ impl<T> Drop for OpenList<T> {
 }
 
 impl ListItem for ListPiece {
-    fn pods(&self) -> &[ListedRecord] {
-        &self.records
+    fn outdated_bytes(&self) -> usize {
+        self.records.iter().map(ListedRecord::outdated_bytes).sum()
+    }
+
+    fn reference_bytes(&self) -> usize {
+        size_of_val(self) + size_of_val::<[ListedRecord]>(&self.records)
+    }
+}
+
+impl ListItem for ListedObject {
+    fn outdated_bytes(&self) -> usize {
+        Self::outdated_bytes(self)
     }
 }
 
 impl<T: ListItem> RegisteredList for UnsentItems<T> {
     fn outdated_bytes(&self) -> usize {
         let items = lock(&self.items);
-        items.iter().flatten().flat_map(T::pods).map(ListedRecord::outdated_bytes).sum()
+        items.iter().flatten().map(T::outdated_bytes).sum()
     }
 
     fn end(&self, reason: ListEnded) {

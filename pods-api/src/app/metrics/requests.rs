@@ -76,7 +76,7 @@ pub(crate) fn kubernetes_requests(
     )?;
     scrape.counter(
         "pods_api_kubernetes_broken_lists",
-        "Lists of the Kubernetes API that broke off, because the client read nothing or the list kept too many old pods",
+        "Lists of the Kubernetes API that broke off, because the client read nothing or the list kept too many old objects",
         requests.broken_lists(),
     )?;
     let answered = requests.answered().into_iter().map(|((kind, code), count)| {

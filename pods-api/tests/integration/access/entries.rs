@@ -510,3 +510,38 @@ fn check_shows_each_entry_and_fails_for_an_invalid_one() {
     assert!(output.contains("the entry \"a b\" admits serviceaccount=a/a,"), "{output}");
     assert!(output.contains("warning: the entry \"b\" is invalid, and denies b/b: line 2"), "{output}");
 }
+
+#[test]
+fn watch_of_namespaces_expires_only_after_a_change_of_its_own_entry() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    let options = "resources: [namespaces]";
+    node.admit("first", options);
+    let server = node.start();
+    let get = |query: &str| -> Option<serde_json::Value> {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--fail", "--max-time", "120", "--unix-socket"]);
+        curl.arg(server.kubernetes_socket()).arg(format!("http://node/api/v1/namespaces{query}"));
+        serde_json::from_slice(&within(&node.cgroup(FIRST), &curl).output().unwrap().stdout).ok()
+    };
+    let list = eventually("the list", TIMEOUT, || get(""));
+    let version = list["metadata"]["resourceVersion"].as_str().unwrap();
+    let resume = || {
+        let query = format!("?watch=1&timeoutSeconds=1&allowWatchBookmarks=true&resourceVersion={version}");
+        eventually("an event", TIMEOUT, || get(&query))["type"].take()
+    };
+    let change = |name: &str, options: &str, pod: &str, shows_second: bool| {
+        node.admit(name, options);
+        let is_applied = |seen: &String| !seen.contains(SECRET) && seen.contains(SECOND) == shows_second;
+        eventually("the entry", TIMEOUT, || node.list(&server, pod).ok().filter(is_applied));
+    };
+
+    change("second", "", SECOND, true);
+    assert_eq!(resume(), "BOOKMARK");
+    change("first", &format!("{options}\nnamespaces: [first]"), FIRST, false);
+    assert_eq!(resume(), "ERROR");
+    change("first", options, FIRST, true);
+    assert_eq!(resume(), "ERROR", "the agent can have listed under the entry in between");
+}

@@ -133,7 +133,7 @@ fn slow_list_is_whole_unless_it_keeps_more_than_the_limit() {
             assert_eq!(events[3].1["metadata"]["labels"]["note"], "g0", "{}", events[3].0);
             assert_eq!(events[4].0, "BOOKMARK");
         } else {
-            server.wait_for_log("a list of pods broke off");
+            server.wait_for_log("a list broke off");
             eventually("both lists to break off", TIMEOUT, || {
                 (server.metric("pods_api_kubernetes_broken_lists_total") == Some(2.0)).then_some(())
             });

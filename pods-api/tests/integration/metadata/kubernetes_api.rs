@@ -130,11 +130,10 @@ fn rule_must_name_the_resource_and_the_method() {
 }
 
 #[test]
-fn rule_hides_other_namespaces_and_the_copies_of_objects() {
+fn rule_hides_other_namespaces_but_no_annotation_that_an_update_would_remove() {
     let cluster = Cluster::new();
     for (resource, name) in [("namespaces", "shop"), ("nodes", "node-1")] {
-        let metadata =
-            json!({"name": name, "uid": name, "annotations": {APPLIED: "secret", "role": "reader"}});
+        let metadata = json!({"name": name, "uid": name, "annotations": {APPLIED: "{}", "role": "reader"}});
         cluster.api_server.cluster().put(resource, json!({"metadata": metadata}));
     }
     let socket = Socket::start(&cluster, &format!("{BOTH},namespaces=shop+new,profile=no-env"), &[]);
@@ -143,7 +142,7 @@ fn rule_hides_other_namespaces_and_the_copies_of_objects() {
     for target in ["/api/v1/namespaces/shop", "/api/v1/nodes/node-1"] {
         assert_eq!(
             socket.get(target).json()["metadata"]["annotations"],
-            json!({"role": "reader"}),
+            json!({APPLIED: "{}", "role": "reader"}),
             "{target}"
         );
     }
@@ -212,21 +211,42 @@ fn kind_that_the_server_cannot_read_is_forbidden_with_the_cause() {
 }
 
 #[test]
-fn unread_lists_and_watches_count_in_the_share() {
+fn mistyped_name_in_kubectl_does_not_degrade_a_server_that_cannot_read_namespaces() {
     let cluster = Cluster::new();
-    // The list is far larger than the buffers of a socket.
-    for number in 0..24 {
-        let metadata =
-            json!({"name": format!("large-{number}"), "annotations": {"a": "x".repeat(200 << 10)}});
-        cluster.api_server.cluster().put("namespaces", json!({"metadata": metadata}));
-    }
-    let socket = Socket::start(&cluster, BOTH, &["--max-pinned-bytes=8388608", "--max-watchers=4"]);
-    for target in [NAMESPACES, "/api/v1/namespaces?watch=1"] {
-        let unread = socket.get(target);
-        assert_eq!(unread.code, 200);
-        assert_status(&get(&socket.path, NAMESPACES).json(), 429, "its share of 2048 KiB");
-    }
+    cluster.api_server.cluster().forbidden_resource = Some("namespaces");
+    let socket = Socket::start(&cluster, BOTH, &[]);
+    assert_eq!(socket.get("/api/v1/namespaces/shop/pods/mistyped").code, 404);
+    assert_status(&socket.get("/api/v1/namespaces/shop").json(), 403, "this server may not list and watch");
+    let report = socket.server.http("/readyz?verbose").1;
+    assert!(!report.contains("metadata"), "{report}");
+}
 
+#[test]
+fn watch_begins_at_the_version_of_a_get_without_a_list() {
+    let cluster = Cluster::new();
+    // Both objects are then older than their first lists.
+    cluster.api_server.cluster().add_namespace("newest");
+    let socket = Socket::start(&cluster, BOTH, &[]);
+    let version_of = |path: &str| socket.get(path).json()["metadata"]["resourceVersion"].take();
+    let [shop, node] = ["/api/v1/namespaces/shop", "/api/v1/nodes/node-1"].map(version_of);
+    cluster.label_shop("red");
+    cluster.api_server.cluster().set_node("node-1", &["10.0.0.9"]);
+    eventually("the change", TIMEOUT, || (version_of("/api/v1/namespaces/shop") != shop).then_some(()));
+
+    let watch = |path: &str, version: &Value| {
+        socket.get(&format!("{path}&watch=1&resourceVersion={}", version.as_str().unwrap()))
+    };
+    let mut of_shop = watch("/api/v1/namespaces?fieldSelector=metadata.name%3Dshop", &shop);
+    assert_eq!(of_shop.event_of("shop"), "MODIFIED");
+    assert_eq!(watch("/api/v1/nodes?timeoutSeconds=600", &node).event_of("node-1"), "MODIFIED");
+    let newest = version_of("/api/v1/namespaces/shop");
+    assert_eq!(watch("/api/v1/namespaces?timeoutSeconds=600", &newest).event().unwrap().1["code"], 410);
+}
+
+#[test]
+fn watches_count_in_the_share() {
+    let cluster = Cluster::new();
+    let socket = Socket::start(&cluster, BOTH, &["--max-watchers=4"]);
     let watch = socket.get("/api/v1/nodes?watch=1");
     assert_eq!(watch.code, 200);
     assert_status(&get(&socket.path, "/api/v1/nodes?watch=1").json(), 429, "its share of 1 watches");

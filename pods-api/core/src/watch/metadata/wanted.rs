@@ -9,10 +9,11 @@ use crate::objects::{ClusterObjects, ObjectCache, ObjectKind};
 use crate::pod::NodeName;
 use crate::watch::Hub;
 
-/// A kind that a client reads. Until this is dropped, `doctor` reports its problems as for an open watch.
+/// A kind that a client reads.
 #[derive(Debug)]
 pub struct WantedKind {
-    hub: Hub,
+    /// Set while the client counts as an open watch.
+    counted_in: Option<Hub>,
     objects: Arc<ClusterObjects>,
     kind: ObjectKind,
     /// The name of the own Node.
@@ -28,8 +29,22 @@ impl WantedKind {
         let Some(source) = hub.metadata().source.get() else {
             return Err(status::without_api_server().reason);
         };
+        source.objects.get(kind).start(&source.node);
+        Ok(Self { counted_in: None, objects: source.objects.clone(), kind, node: source.node.clone() })
+    }
+
+    /// Like [`WantedKind::new`], for a list or a watch. Until the result is dropped, and for a while afterwards,
+    /// `doctor` reports the problems of the kind.
+    ///
+    /// A get does not count, because kubectl asks for the namespace of each pod that it does not find.
+    ///
+    /// # Errors
+    /// As for [`WantedKind::new`].
+    pub fn followed(hub: &Hub, kind: ObjectKind) -> Result<Self, String> {
+        let mut wanted = Self::new(hub, kind)?;
         hub.metadata().add_watch(kind);
-        Ok(Self { hub: hub.clone(), objects: source.objects.clone(), kind, node: source.node.clone() })
+        wanted.counted_in = Some(hub.clone());
+        Ok(wanted)
     }
 
     pub fn cache(&self) -> &ObjectCache {
@@ -44,6 +59,8 @@ impl WantedKind {
 
 impl Drop for WantedKind {
     fn drop(&mut self) {
-        self.hub.metadata().remove_watch(self.kind);
+        if let Some(hub) = &self.counted_in {
+            hub.metadata().remove_watch(self.kind);
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Answers requests of the Kubernetes API.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use pods_api_base::wire::Mask;
-use pods_api_core::access::Resource;
+use pods_api_core::access::{IdleCount, Resource};
 use pods_api_core::pod::{FieldSelector, Selector};
-use pods_api_core::service::{Caller, PodReader, Refusal, Selection, Service};
+use pods_api_core::service::{Caller, ListedGrants, PodReader, Refusal, Selection, Service};
 use pods_api_core::watch::WatchKind;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -24,7 +25,6 @@ use super::format::PodFormat;
 use super::list::PodList;
 use super::lookup::LookupState;
 use super::mirrors::Mirrors;
-use super::objects::ListedRules;
 use super::open_watch::{OpenWatch, WatchDescription};
 use super::options::{ListOptions, StartAt, WatchParameters};
 use super::publications::WatchNotifier;
@@ -48,7 +48,8 @@ pub struct KubernetesApi {
     pub(crate) notifier: WatchNotifier,
     pub(crate) requests: Arc<KubernetesRequestCounters>,
     pub(super) lookups: LookupState,
-    pub(super) listed_rules: ListedRules,
+    pub(super) listed_grants: ListedGrants,
+    pub(super) idle: IdleCount,
 }
 
 /// A list with the timer of its request. The pods are encoded while the list is sent, so the timer runs until
@@ -75,11 +76,12 @@ impl KubernetesApi {
             notifier,
             requests: Arc::default(),
             lookups: LookupState::default(),
-            listed_rules: ListedRules::default(),
+            listed_grants: ListedGrants::default(),
+            idle: IdleCount::default(),
         }
     }
 
-    /// Answers a request of `caller`. Does not look at the request's body. A request for pods never waits.
+    /// Answers a request of `caller`. Does not look at the request's body.
     pub(crate) async fn answer<B: Sync>(
         &self,
         caller: &Caller,
@@ -105,19 +107,15 @@ impl KubernetesApi {
             options.mark_initial_events(request.uri());
         }
 
-        // Admission applies to invalid requests, too, and its refusal comes first.
         let kind = parsed.as_ref().map_or(RequestKind::Other, ApiRequest::kind);
-        let admitted = self.service.admit_http(caller, kind.call_kind());
-        let answered = match (admitted, parsed) {
-            (Err(refusal), _) => Err(KubernetesStatus::from(refusal)),
-            (Ok(()), Err(invalid)) => Err(invalid),
-            (Ok(()), Ok(parsed)) => {
-                let timer = RequestTimer { requests: self.requests.clone(), kind, received_at };
-                self.try_answer(caller, parsed, request.headers(), mirrors, timer).await
-            }
-        };
-
-        let response = answered.unwrap_or_else(|status| error_response(&status));
+        let route = pin!(async {
+            // Admission applies to invalid requests, too, and its refusal comes first.
+            self.service.admit_http(caller, kind.call_kind())?;
+            let parsed = parsed?;
+            let timer = RequestTimer { requests: self.requests.clone(), kind, received_at };
+            self.try_answer(caller, parsed, request.headers(), mirrors, timer).await
+        });
+        let response = self.within_share(caller, route).await;
         self.requests.count(kind, response.status().as_u16());
         response
     }
@@ -217,7 +215,7 @@ impl KubernetesApi {
     }
 
     /// Returns the client of a list, for which a list that breaks off is counted and logged.
-    fn list_client(&self, caller: &Caller) -> ListClient {
+    pub(crate) fn list_client(&self, caller: &Caller) -> ListClient {
         let service = self.service.clone();
         let requests = self.requests.clone();
         let peer = caller.peer.clone();

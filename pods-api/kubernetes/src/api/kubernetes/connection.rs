@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use tokio_io_timeout::TimeoutStream;
 
 use super::answer::{KubernetesApi, error_response};
+use super::client_stream::ClientStream;
 use super::current_caller::CurrentCaller;
 use super::server::{Sockets, stopped};
 use super::status::KubernetesStatus;
@@ -44,7 +45,7 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// too many connections, answers only one request. Closes the connection when the caller's entry changes.
 pub(super) async fn serve(
     api: Arc<KubernetesApi>,
-    socket: impl AsyncRead + AsyncWrite + Send + 'static,
+    socket: impl ClientStream,
     caller: Arc<Caller>,
     sockets: Sockets,
 ) {
@@ -76,18 +77,23 @@ pub(super) async fn serve(
         }
     };
     let idle = if stays_open { IDLE_TIMEOUT } else { REJECTED_IDLE_TIMEOUT };
+    let departure = socket.departure();
     tokio::select! {
         biased;
         () = current.until_outdated(&api.service) => {}
-        () = serve_requests(current.metering(socket), idle, answer, sockets) => {}
+        () = serve_requests(current.metering(socket), departure, idle, answer, sockets) => {}
     }
 }
 
 /// Answers requests until the client closes the connection, the server stops, or a limit is reached. After a
 /// stop, answers the request that has arrived, or the first one of a new connection. `idle` limits the time
 /// without a complete request. After a response that switches the protocol, runs its [`AfterUpgrade`].
+///
+/// `departure` is [that of the socket](ClientStream::departure). It does not end another protocol, in which
+/// one side can go on after the other has closed.
 pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
     socket: impl AsyncRead + AsyncWrite + Send + 'static,
+    departure: impl Future<Output = ()>,
     idle: Duration,
     answer: impl Fn(Request<Incoming>) -> F,
     sockets: Sockets,
@@ -117,20 +123,29 @@ pub(super) async fn serve_requests<F: Future<Output = Response<Body>>>(
         .timer(TokioTimer::new())
         .header_read_timeout(idle)
         .max_buf_size(MAX_HEAD_BYTES)
+        // Otherwise hyper could copy an answer, and the copy would count in no share.
+        .writev(true)
         .serve_connection(
             TokioIo::new(Box::pin(socket)),
             service_fn(|request| respond(request).map(Ok::<_, Infallible>)),
         );
     let mut connection = std::pin::pin!(connection.with_upgrades());
 
+    let serve = async {
+        tokio::select! {
+            biased;
+            served = &mut connection => served,
+            () = until_shutdown(&first_request, &sockets) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        }
+    };
     // Only the client can cause errors, so they are ignored.
     let served = tokio::select! {
         biased;
-        served = &mut connection => served,
-        () = until_shutdown(&first_request, &sockets) => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
+        served = serve => served,
+        () = departure => return,
     };
     if served.is_ok()
         && let Some(upgrade) = upgrade.get()
@@ -192,7 +207,7 @@ mod tests {
             let (mut client, socket) = UnixStream::pair().unwrap();
             let (_server, sockets) = watch::channel(Listening::default());
             let answer = |_| std::future::ready(Response::new(Body::from("!")));
-            tokio::spawn(serve_requests(socket, IDLE_TIMEOUT, answer, sockets));
+            tokio::spawn(serve_requests(socket, std::future::pending(), IDLE_TIMEOUT, answer, sockets));
             client.write_all(format!("GET {target} HTTP/1.1\r\n\r\n").as_bytes()).await.unwrap();
             let mut response = String::new();
             while !response.ends_with('!') {
@@ -210,7 +225,7 @@ mod tests {
             let (mut client, socket) = UnixStream::pair().unwrap();
             let (server, sockets) = watch::channel(Listening::default());
             let answer = |_| std::future::ready(Response::new(Body::from("!")));
-            tokio::spawn(serve_requests(socket, IDLE_TIMEOUT, answer, sockets));
+            tokio::spawn(serve_requests(socket, std::future::pending(), IDLE_TIMEOUT, answer, sockets));
             client.write_all(REQUEST).await.unwrap();
             while client.read_u8().await.unwrap() != b'!' {}
 

@@ -8,7 +8,7 @@ use super::format::PodFormat;
 use super::mirrors::Mirrors;
 use super::served_pod::ServedPod;
 use super::timeline::{NotInHistory, PodTimeline};
-use super::unsent::{BrokenList, ListClient, PodQueue, UnsentPod, UnsentPods};
+use super::unsent::{BrokenList, ListClient, PodQueue, Unsent, UnsentPod};
 
 /// The size of a part. With the framing of HTTP and TLS, it fits into the 64 KiB that rustls encrypts for one
 /// write.
@@ -19,7 +19,7 @@ const MAX_EXCESS_BYTES: usize = 16 << 10;
 
 /// Writes the selected pods of one revision, in parts.
 pub(super) struct PodList {
-    unsent: UnsentPods,
+    unsent: Unsent<UnsentPod>,
     writer: ListWriter,
 }
 
@@ -59,7 +59,7 @@ impl PodList {
         let pods = step.iter().filter(|pod| is_listed(pod));
 
         Ok(Self {
-            unsent: UnsentPods::new(pods, client),
+            unsent: Unsent::new(pods.map(UnsentPod::new), client),
             writer: ListWriter { revision, format, progress: ListProgress::Start, excess: Vec::new() },
         })
     }

@@ -64,7 +64,6 @@ impl KubernetesApi {
             Some(answer) => answer,
             // In a box, so that other requests do not need the memory of this future.
             None => {
-                caller.share.take_turn().await;
                 Box::pin(self.unless_stopping(self.waiting_lookups().find(reader, &query.key, &fields, wait)))
                     .await
             }

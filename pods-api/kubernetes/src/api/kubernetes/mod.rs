@@ -9,6 +9,7 @@
 
 pub(crate) mod agents;
 pub(crate) mod answer;
+mod client_stream;
 pub(crate) mod connection;
 pub(crate) mod counters;
 mod current_caller;
@@ -30,10 +31,11 @@ pub(crate) mod publications;
 pub(crate) mod request;
 mod served_pod;
 mod server;
+mod share;
 pub(crate) mod status;
 pub(crate) mod timeline;
 pub mod tokens;
-mod unsent;
+pub(crate) mod unsent;
 pub(crate) mod upgrade;
 mod watch;
 pub(crate) mod watch_timer;

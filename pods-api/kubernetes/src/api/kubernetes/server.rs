@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::answer::KubernetesApi;
+use super::client_stream::UnixClient;
 use super::connection;
 use super::counters::KubernetesRequestCounters;
 use super::network::{AddressStatus, NetworkAddress};
@@ -74,9 +75,13 @@ impl KubernetesServer {
     ) -> io::Result<Self> {
         let (socket, sockets) = watch::channel(Listening::default());
         let (guard, accepting) = crossbeam::channel::bounded(0);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-
         let api = Arc::new(KubernetesApi::new(service, timeline));
+        let idle = api.idle.clone();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .on_thread_park(move || idle.increment())
+            .build()?;
+
         let requests = api.requests.clone();
         let statuses = addresses.iter().map(|address| address.status().clone()).collect();
 
@@ -224,6 +229,7 @@ async fn accept(
     loop {
         let (socket, _) = listener.accept().await?;
         let caller = Arc::new(api.service.caller_of(socket.as_fd()));
+        let socket = UnixClient::new(socket);
         connections.spawn(isolated(connection::serve(api.clone(), socket, caller, sockets.clone())));
         while connections.try_join_next().is_some() {}
         // Let the new task answer a request that has already arrived, before the next connection is accepted.

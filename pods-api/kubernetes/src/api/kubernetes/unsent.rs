@@ -1,7 +1,8 @@
-//! The pods that a list has yet to send. A watch that begins with all pods is such a list, too.
+//! The pods or other objects that a list has yet to send. A watch that begins with all of them is such a list,
+//! too.
 //!
-//! A list refers to the pods of its revision until it has sent them, so it stays whole while pods change.
-//! [`OpenLists`] limits the memory of the pods that have changed. Runs on the thread `http`.
+//! A list refers to the objects of its version until it has sent them, so it stays whole while they change.
+//! [`OpenLists`] limits the memory of those that have changed. Runs on the thread `http`.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -14,9 +15,9 @@ use tokio::time::Instant;
 use super::connection::STALL_TIMEOUT;
 use super::served_pod::ServedPod;
 
-/// Why the server has ended a list before its last pod.
+/// Why the server has ended a list before its last item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BrokenList {
+pub(crate) enum BrokenList {
     #[error(transparent)]
     Memory(#[from] ListEnded),
     #[error("the client has read nothing for {} s", STALL_TIMEOUT.as_secs())]
@@ -24,7 +25,7 @@ pub(super) enum BrokenList {
 }
 
 /// The client of a list.
-pub(super) struct ListClient {
+pub(crate) struct ListClient {
     pub(super) lists: OpenLists,
     pub(super) share: Arc<Share>,
     /// Called once if the list breaks off, on any thread.
@@ -44,14 +45,14 @@ pub(super) struct UnsentPod {
 }
 
 /// What a list has yet to send.
-pub(super) struct UnsentPods {
-    pods: OpenList<UnsentPod>,
+pub(super) struct Unsent<T> {
+    items: OpenList<T>,
     last_read: Instant,
     report: Arc<dyn Fn(BrokenList) + Send + Sync>,
 }
 
 impl UnsentPod {
-    fn new(pod: &Arc<ServedPod>) -> Self {
+    pub(super) fn new(pod: &Arc<ServedPod>) -> Self {
         Self { record: ListedRecord::new(&pod.record), revision: pod.revision, served: Arc::downgrade(pod) }
     }
 
@@ -63,40 +64,40 @@ impl UnsentPod {
 }
 
 impl ListItem for UnsentPod {
-    fn pods(&self) -> &[ListedRecord] {
-        std::slice::from_ref(&self.record)
+    fn outdated_bytes(&self) -> usize {
+        self.record.outdated_bytes()
     }
 }
 
-impl UnsentPods {
-    pub(super) fn new<'a>(pods: impl Iterator<Item = &'a Arc<ServedPod>>, client: ListClient) -> Self {
+impl<T: ListItem> Unsent<T> {
+    pub(super) fn new(items: impl Iterator<Item = T>, client: ListClient) -> Self {
         let ListClient { lists, share, report } = client;
         let report_end = {
             let report = report.clone();
             move |ended| report(BrokenList::Memory(ended))
         };
-        let pods = lists.open(pods.map(UnsentPod::new).collect(), &share, report_end);
-        Self { pods, last_read: Instant::now(), report }
+        let items = lists.open(items.collect(), &share, report_end);
+        Self { items, last_read: Instant::now(), report }
     }
 
-    /// Lets `take` remove the pods that are sent now. Fails if the list has had to drop its pods.
-    pub(super) fn read<T>(&mut self, take: impl FnOnce(&mut PodQueue) -> T) -> Result<T, BrokenList> {
+    /// Lets `take` remove the items that are sent now. Fails if the list has had to drop them.
+    pub(super) fn read<R>(&mut self, take: impl FnOnce(&mut VecDeque<T>) -> R) -> Result<R, BrokenList> {
         self.last_read = Instant::now();
-        Ok(self.pods.read(take)?)
+        Ok(self.items.read(take)?)
     }
 }
 
-impl std::fmt::Debug for UnsentPods {
+impl<T> std::fmt::Debug for Unsent<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("UnsentPods").finish_non_exhaustive()
+        f.debug_struct("Unsent").finish_non_exhaustive()
     }
 }
 
-impl Drop for UnsentPods {
+impl<T> Drop for Unsent<T> {
     /// Reports a list whose connection has timed out. A client that closes it earlier knows why.
     fn drop(&mut self) {
         let has_stalled = self.last_read.elapsed() >= STALL_TIMEOUT;
-        let is_reported = self.pods.read(|_| ()).is_err();
+        let is_reported = self.items.read(|_| ()).is_err();
         if has_stalled && !is_reported {
             (self.report)(BrokenList::Stalled);
         }

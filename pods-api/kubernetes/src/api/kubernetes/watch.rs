@@ -23,7 +23,7 @@ use super::publications::Publications;
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;
 use super::timeline::{NotInHistory, PodKey, PodTimeline, Steps};
-use super::unsent::{ListClient, UnsentPods};
+use super::unsent::{ListClient, Unsent, UnsentPod};
 use super::watch_timer::WatchTimer;
 
 /// An open watch.
@@ -50,7 +50,7 @@ pub(super) struct PodWatch {
 enum WatchProgress {
     /// Sends the selected pods of the step at `revision`.
     InitialPods {
-        unsent: UnsentPods,
+        unsent: Unsent<UnsentPod>,
         marks_end: bool,
     },
     Live,
@@ -75,7 +75,7 @@ impl PodWatch {
         let (progress, revision) = match parameters.start {
             StartAt::AllPods { marks_end } => {
                 let pods = newest.iter().filter(|pod| selection.selects(&pod.record));
-                let unsent = UnsentPods::new(pods, client);
+                let unsent = Unsent::new(pods.map(UnsentPod::new), client);
                 (WatchProgress::InitialPods { unsent, marks_end }, newest.revision)
             }
             StartAt::Newest => (WatchProgress::Live, newest.revision),

@@ -82,7 +82,7 @@ impl Exchange<'_> {
                 let is_exact = self.wait_for_objects(&request).await;
                 let coverage = if is_exact { Coverage::Exact } else { Coverage::Outdated };
                 let cache = self.proxy.objects.get(request.kind);
-                let response = request.answer(cache).map(json_response);
+                let response = request.answer(cache, self.api.list_client(self.caller)).map(json_response);
                 Ok(CacheLookup::of_response(authorization, coverage, response))
             }
             Route::Discovery => {
@@ -107,7 +107,7 @@ impl Exchange<'_> {
                 if read.is_watch {
                     taken_watch = Some(self.take_watch()?);
                 }
-                response
+                self.api.within_share(self.caller, std::future::ready(Ok(response))).await
             }
             // The code that serves pods applies the rate limit and the limit of watches itself.
             None => self.cached_pods(&route, read).await,

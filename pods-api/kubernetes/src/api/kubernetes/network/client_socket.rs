@@ -6,7 +6,9 @@
 //! it discards them.
 
 use std::io::{self, IoSlice};
+use std::net::Shutdown;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,9 +16,11 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
+use crate::api::kubernetes::client_stream::{ClientStream, READ_CLOSED, poll_write};
 use crate::api::kubernetes::connection::STALL_TIMEOUT;
 
 /// How many bytes can wait in the socket for the client's window.
@@ -30,7 +34,8 @@ pub(crate) type BlockedSince = watch::Receiver<Option<Instant>>;
 
 /// The socket of a client.
 pub(super) struct ClientSocket {
-    pub(super) stream: TcpStream,
+    reader: OwnedReadHalf,
+    writer: Arc<OwnedWriteHalf>,
     blocked_since: watch::Sender<Option<Instant>>,
     /// Limits the time for which a shutdown waits for the client.
     shutdown: Option<Pin<Box<Sleep>>>,
@@ -43,7 +48,12 @@ impl ClientSocket {
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
         let _ = SockRef::from(&stream).set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
-        Self { stream, blocked_since: watch::Sender::default(), shutdown: None }
+        let (reader, writer) = stream.into_split();
+        Self { reader, writer: Arc::new(writer), blocked_since: watch::Sender::default(), shutdown: None }
+    }
+
+    pub(super) fn stream(&self) -> &TcpStream {
+        self.reader.as_ref()
     }
 
     pub(super) fn blocked_since(&self) -> BlockedSince {
@@ -63,12 +73,22 @@ impl ClientSocket {
 
     /// Fails with `WouldBlock` while the socket has unsent bytes. It becomes writable when it has none.
     fn check_sent(&self) -> io::Result<()> {
-        SockRef::from(&self.stream).set_tcp_notsent_lowat(1)?;
+        SockRef::from(self.stream()).set_tcp_notsent_lowat(1)?;
         let ready = rustix::event::poll(
-            &mut [PollFd::new(&self.stream, PollFlags::OUT)],
+            &mut [PollFd::new(self.stream(), PollFlags::OUT)],
             Some(&Timespec::default()),
         )?;
         if ready == 0 { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+    }
+}
+
+impl ClientStream for ClientSocket {
+    fn departure(&self) -> impl Future<Output = ()> + Send + use<> {
+        let writer = self.writer.clone();
+        async move {
+            // It fails only when the runtime ends.
+            let _ = writer.ready(READ_CLOSED).await;
+        }
     }
 }
 
@@ -78,49 +98,44 @@ impl AsyncRead for ClientSocket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        Pin::new(&mut self.reader).poll_read(context, buffer)
     }
 }
 
 impl AsyncWrite for ClientSocket {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let write = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.record(write)
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let write = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.record(write)
+        let stream = self.stream();
+        self.record(poll_write(|| stream.poll_write_ready(context), || stream.try_write_vectored(slices)))
     }
 
     fn is_write_vectored(&self) -> bool {
         true
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
     }
 
     /// Waits until the socket has sent all bytes, but not longer than [`STALL_TIMEOUT`], and then shuts it
     /// down.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while would_block(self.stream.try_io(Interest::WRITABLE, || self.check_sent())) {
+        while would_block(self.stream().try_io(Interest::WRITABLE, || self.check_sent())) {
             let timer = self.shutdown.get_or_insert_with(|| Box::pin(sleep(STALL_TIMEOUT)));
             if timer.as_mut().poll(context).is_ready() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
-            let writable = self.stream.poll_write_ready(context);
+            let writable = self.stream().poll_write_ready(context);
             ready!(self.record(writable))?;
         }
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        Poll::Ready(SockRef::from(self.stream()).shutdown(Shutdown::Write))
     }
 }
 
@@ -128,7 +143,7 @@ impl Drop for ClientSocket {
     fn drop(&mut self) {
         if would_block(self.check_sent()) {
             // The close then resets the connection.
-            let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+            let _ = SockRef::from(self.stream()).set_linger(Some(Duration::ZERO));
         }
     }
 }
@@ -152,7 +167,7 @@ mod tests {
         client.set_recv_buffer_size(8 << 10).unwrap();
         let client = client.connect(listener.local_addr().unwrap()).await.unwrap();
         let mut socket = ClientSocket::new(listener.accept().await.unwrap().0);
-        socket.stream.writable().await.unwrap();
+        socket.stream().writable().await.unwrap();
         let written = std::iter::from_fn(|| socket.write(&[0; 64 << 10]).now_or_never());
         let written = written.map(|bytes| bytes.unwrap() as u64).sum();
         (socket, client, written)

@@ -6,6 +6,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::{AlertDescription, Error};
 
+use super::client_socket::ClientSocket;
+
 /// The response to a request without TLS.
 const NEEDS_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nthis port needs TLS; use https://\n";
 
@@ -19,7 +21,7 @@ pub(super) async fn is_plain_http(socket: &TcpStream) -> bool {
 }
 
 /// Tells the client to use TLS.
-pub(super) async fn reject_plain_http(socket: &mut TcpStream) -> io::Result<()> {
+pub(super) async fn reject_plain_http(socket: &mut ClientSocket) -> io::Result<()> {
     socket.write_all(NEEDS_TLS).await?;
     socket.shutdown().await?;
     // Closing a socket with unread bytes resets the connection, and the client can lose the response.

@@ -23,6 +23,7 @@ use super::new_connections::{Identified, NewConnections, max_new_connections};
 use super::tls::TlsSession;
 use crate::api::kubernetes::agents::ServeAgents;
 use crate::api::kubernetes::answer::KubernetesApi;
+use crate::api::kubernetes::client_stream::ClientStream as _;
 use crate::api::kubernetes::connection;
 use crate::api::kubernetes::server::Sockets;
 use crate::api::kubernetes::tokens::Authenticator;
@@ -96,15 +97,17 @@ impl TlsSecurity {
         let over_share = session.until_over_share(socket.blocked_since());
 
         let serve = async {
-            if is_plain_http(&socket.stream).await {
-                let _ = reject_plain_http(&mut socket.stream).await;
+            if is_plain_http(socket.stream()).await {
+                let _ = reject_plain_http(&mut socket).await;
                 return;
             }
+            let departure = socket.departure();
             match self.acceptor.accept(socket).await {
                 Ok(socket) => {
                     let answer = |request: Request<Incoming>| session.answer(request.map(Body::new));
                     let socket = session.current.metering(socket);
-                    connection::serve_requests(socket, connection::IDLE_TIMEOUT, answer, sockets).await;
+                    connection::serve_requests(socket, departure, connection::IDLE_TIMEOUT, answer, sockets)
+                        .await;
                 }
                 Err(error) if rejects_certificate(&error) => {
                     api.service.refusals.report_rejected_certificate(client.ip());

@@ -93,12 +93,13 @@ impl KubernetesApi {
             return Ok(json_response(Body::empty()));
         }
 
-        let wanted = WantedKind::new(&self.service.hub, kind).map_err(|reason| forbidden(kind, &reason))?;
+        let want = if query == ObjectQuery::Get { WantedKind::new } else { WantedKind::followed };
+        let wanted = want(&self.service.hub, kind).map_err(|reason| forbidden(kind, &reason))?;
         // The first request starts the cache, and would always fail without this wait.
         let _ = timeout(SLOW_RESPONSE, wanted.cache().until_started()).await;
-        // A selector can look at thousands of namespaces.
-        caller.share.take_turn().await;
-        self.service.check_memory(caller)?;
+        if kind == ObjectKind::Node {
+            request.name.get_or_insert_with(|| wanted.node.to_string());
+        }
 
         let name = request.name.clone().unwrap_or_default();
         let has_details = !request.visible.hides_errors;
@@ -107,8 +108,10 @@ impl KubernetesApi {
         // from this server, so a newer one is of another cluster, or was lost in a crash.
         let is_ahead = not_older_than > wanted.cache().version();
         let resumes = matches!(query, ObjectQuery::Watch(WatchParameters { start: StartAt::After(_), .. }));
-        let is_expired = is_ahead || (resumes && !self.listed_rules.contains(&grant, kind));
-        let body = match request.read(wanted.cache()) {
+        // Each grant that shows an object shows the same of it. So only a watch of several needs a list.
+        let needs_list = resumes && request.visible_name().is_none();
+        let is_expired = is_ahead || (needs_list && !self.listed_grants.contains(&self.service, &grant));
+        let body = match request.read(wanted.cache(), self.list_client(caller)) {
             Err(NotCached::List) => return Err(not_listed(&wanted, has_details)),
             Err(NotCached::Object) if kind == ObjectKind::Node && name != wanted.node.as_str() => {
                 // Agents would take 404 for the deletion of that Node.
@@ -123,35 +126,29 @@ impl KubernetesApi {
                     selector: (!labels.is_everything()).then(|| Arc::new(labels)),
                     fields: Mask::All,
                 };
-                self.object_events(caller, watch, self.open_watch(caller, description)?, wanted)
+                self.object_events(watch, self.open_watch(caller, description)?, wanted)
             }
             // Some clients repeat a watch with the HTTP status 410 for ever, so the error is an event.
             Err(NotCached::Version) | Ok(ObjectAnswer::Watch(_)) if is_watch => {
                 self.requests.count(RequestKind::Watch, 410);
                 error_event(&expired(not_older_than)).into()
             }
-            Ok(ObjectAnswer::List(mut list)) if exact.is_none_or(|exact| exact == list.version) => {
-                list.unsent.count_in(&caller.share);
+            Ok(ObjectAnswer::List(list)) if exact.is_none_or(|exact| exact == list.version) => {
                 ObjectAnswer::List(list).into_body()
             }
             Ok(object @ ObjectAnswer::Object(_)) => object.into_body(),
             Err(NotCached::Version) | Ok(_) => return Err(expired(not_older_than)),
         };
-        if !is_expired && query != ObjectQuery::Get {
-            self.listed_rules.insert(&grant, kind);
+        let has_listed =
+            kind == ObjectKind::Namespace && query != ObjectQuery::Get && !resumes && !is_expired;
+        if has_listed {
+            self.listed_grants.insert(&self.service, caller, &grant);
         }
         Ok(json_response(body))
     }
 
     /// Returns the body of a watch. It ends when the server stops.
-    fn object_events(
-        &self,
-        caller: &Caller,
-        mut watch: Box<ObjectWatch>,
-        open: OpenWatch,
-        wanted: WantedKind,
-    ) -> Body {
-        watch.count_in(&caller.share);
+    fn object_events(&self, watch: Box<ObjectWatch>, open: OpenWatch, wanted: WantedKind) -> Body {
         let events = stream::unfold((watch, open, wanted), async |(mut watch, open, wanted)| {
             if watch.is_synced() {
                 open.set_synced();

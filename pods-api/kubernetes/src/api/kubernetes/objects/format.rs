@@ -1,14 +1,10 @@
 //! The forms in JSON in which clients get a Node or a namespace. No I/O.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use pods_api_base::wire::annotations::INITIAL_EVENTS_END;
 use pods_api_core::objects::{ClusterObject, ObjectKind};
 use pods_api_core::pod::Revision;
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
 
 use super::super::status::KubernetesStatus;
 
@@ -20,7 +16,6 @@ const EVENT_BYTES: usize = 128;
 pub(super) struct ObjectFormat {
     pub(super) kind: ObjectKind,
     pub(super) is_only_metadata: bool,
-    pub(super) hidden_annotations: &'static [&'static str],
 }
 
 impl ObjectFormat {
@@ -28,14 +23,13 @@ impl ObjectFormat {
     pub(super) fn put_object(self, object: &ClusterObject, out: &mut String) {
         let (kind, version) = self.kind_and_version();
         let rest = if self.is_only_metadata { "}" } else { &object.rest };
-        let metadata = self.metadata(object);
         out.extend([
             r#"{"kind":""#,
             kind,
             r#"","apiVersion":""#,
             version,
             r#"","metadata":"#,
-            &metadata,
+            &object.metadata,
             rest,
         ]);
     }
@@ -45,7 +39,7 @@ impl ObjectFormat {
         if self.is_only_metadata {
             self.put_object(object, out);
         } else {
-            out.extend([r#"{"metadata":"#, &self.metadata(object), &object.rest]);
+            out.extend([r#"{"metadata":"#, &object.metadata, &object.rest]);
         }
     }
 
@@ -72,19 +66,6 @@ impl ObjectFormat {
         event("BOOKMARK", bookmark.len(), |text| text.push_str(&bookmark))
     }
 
-    /// The metadata without the hidden annotations. Most objects have none, and are not parsed.
-    fn metadata(self, object: &ClusterObject) -> Cow<'_, str> {
-        // The cache has written the text itself, so the name of an annotation has no escapes.
-        let text = &*object.metadata;
-        let may_have_hidden = !self.hidden_annotations.is_empty()
-            && text.contains(r#""annotations""#)
-            && self.hidden_annotations.iter().any(|name| text.contains(name));
-        if !may_have_hidden {
-            return text.into();
-        }
-        without_annotations(text, self.hidden_annotations).unwrap_or_else(|_| "{}".to_owned()).into()
-    }
-
     fn kind_and_version(self) -> (&'static str, &'static str) {
         match self.kind {
             _ if self.is_only_metadata => ("PartialObjectMetadata", "meta.k8s.io/v1"),
@@ -106,18 +87,4 @@ fn event(kind: &str, object_bytes: usize, put_object: impl FnOnce(&mut String)) 
     text.extend([r#"{"type":""#, kind, r#"","object":"#]);
     put_object(&mut text);
     (text + "}\n").into()
-}
-
-/// Removes annotations from the JSON of metadata. Copies the other values without decoding them.
-fn without_annotations(metadata: &str, hidden: &[&str]) -> serde_json::Result<String> {
-    let mut members: BTreeMap<&str, &RawValue> = serde_json::from_str(metadata)?;
-    let Some(all) = members.remove("annotations") else { return Ok(metadata.to_owned()) };
-    let mut annotations: BTreeMap<String, &RawValue> = serde_json::from_str(all.get())?;
-    annotations.retain(|name, _| !hidden.contains(&name.as_str()));
-
-    let visible = to_raw_value(&annotations)?;
-    if !annotations.is_empty() {
-        members.insert("annotations", &visible);
-    }
-    serde_json::to_string(&members)
 }

@@ -8,7 +8,6 @@ mod by_rule;
 mod fields;
 mod format;
 mod list;
-mod listed_rules;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -24,14 +23,16 @@ use serde_json::json;
 pub(crate) use self::by_rule::RuledObjectRequest;
 use self::fields::ObjectFields;
 use self::format::ObjectFormat;
-use self::list::{ObjectList, UnsentObjects};
-pub(super) use self::listed_rules::ListedRules;
-use pods_api_core::objects::{CachedObjects, ClusterObject, ObjectCache, ObjectKind, ObjectsByName};
+use self::list::ObjectList;
+use pods_api_core::objects::{
+    CachedObjects, ClusterObject, ListedObject, ObjectCache, ObjectKind, ObjectsByName,
+};
 use pods_api_core::pod::{Namespace, Revision, Selector};
 use pods_api_core::service::VisibleObjects;
 
 use self::watch::ObjectWatch;
 use super::options::{StartAt, WatchParameters};
+use super::unsent::{ListClient, Unsent};
 
 /// What a client asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,12 +104,12 @@ impl ObjectRequest {
 
     /// Returns the body of the answer from the cached Node or namespaces, even if they are outdated. `None` if
     /// only the API server can answer.
-    pub(crate) fn answer(self, cache: &ObjectCache) -> Option<Body> {
-        self.read(cache).ok().map(ObjectAnswer::into_body)
+    pub(crate) fn answer(self, cache: &ObjectCache, client: ListClient) -> Option<Body> {
+        self.read(cache, client).ok().map(ObjectAnswer::into_body)
     }
 
     /// Takes what the answer needs from the cache. The objects are formatted only when they are sent.
-    fn read(self, cache: &ObjectCache) -> Result<ObjectAnswer, NotCached> {
+    fn read(self, cache: &ObjectCache, client: ListClient) -> Result<ObjectAnswer, NotCached> {
         let cached = cache.borrow();
         if !cached.exist() {
             return Err(NotCached::List);
@@ -117,7 +118,7 @@ impl ObjectRequest {
         let is_too_old = cached.version < self.not_older_than;
         match self.query {
             ObjectQuery::Watch(parameters) => {
-                let watch = ObjectWatch::new(self, parameters, cached, cache.subscribe());
+                let watch = ObjectWatch::new(self, parameters, cached, cache, client);
                 watch.map(|watch| ObjectAnswer::Watch(Box::new(watch))).ok_or(NotCached::Version)
             }
             ObjectQuery::Get | ObjectQuery::List if is_too_old => Err(NotCached::Version),
@@ -131,7 +132,8 @@ impl ObjectRequest {
             ObjectQuery::List => {
                 let (objects, version) = (self.objects_in(&cached), cached.version);
                 drop(cached);
-                Ok(ObjectAnswer::List(ObjectList::new(self.selected_in(&objects), self.format(), version)))
+                let unsent = self.selected_in(&objects, cache, client);
+                Ok(ObjectAnswer::List(ObjectList::new(unsent, self.format(), version)))
             }
         }
     }
@@ -143,26 +145,34 @@ impl ObjectRequest {
             && self.fields.matches(object)
     }
 
+    /// The name in the request, if the caller may see that object.
+    fn visible_name(&self) -> Option<&str> {
+        self.name.as_deref().filter(|name| self.visible.shows(name))
+    }
+
     /// The object that the request names, if the caller may see it.
     fn named_in<'a>(&self, objects: &'a ObjectsByName) -> Option<&'a Arc<ClusterObject>> {
-        objects.get(self.name.as_deref().filter(|name| self.visible.shows(name))?)
+        objects.get(self.visible_name()?)
     }
 
     /// Where in the history a watch from this version begins.
     fn start_in(&self, cached: &CachedObjects, version: Revision) -> Revision {
-        // After a get, a client watches from the version of its object, which can be older than the history.
-        let is_unchanged = self.named_in(&cached.objects).is_some_and(|object| object.version <= version.0);
-        if is_unchanged { version.max(cached.version) } else { version }
+        self.visible_name().map_or(version, |name| cached.unchanged_until(name, version))
     }
 
     /// The objects of a list, or the initial ones of a watch. This can take milliseconds, so the caller must
     /// not borrow the cache meanwhile.
-    fn selected_in(&self, objects: &ObjectsByName) -> UnsentObjects {
-        let is_selected = |object: &&Arc<ClusterObject>| self.selects(object);
-        UnsentObjects::new(match self.name {
-            Some(_) => self.named_in(objects).filter(is_selected).cloned().into_iter().collect(),
-            None => objects.values().filter(is_selected).cloned().collect(),
-        })
+    fn selected_in(
+        &self,
+        objects: &ObjectsByName,
+        cache: &ObjectCache,
+        client: ListClient,
+    ) -> Unsent<ListedObject> {
+        let select = |object| self.selects(Arc::as_ref(object)).then(|| cache.keep_for_list(object));
+        match self.name {
+            Some(_) => Unsent::new(self.named_in(objects).and_then(select).into_iter(), client),
+            None => Unsent::new(objects.values().filter_map(select), client),
+        }
     }
 
     /// The cached objects, and a bare namespace for each required one that they lack.
@@ -175,11 +185,7 @@ impl ObjectRequest {
     }
 
     fn format(&self) -> ObjectFormat {
-        ObjectFormat {
-            kind: self.kind,
-            is_only_metadata: self.is_only_metadata,
-            hidden_annotations: self.visible.hidden_annotations,
-        }
+        ObjectFormat { kind: self.kind, is_only_metadata: self.is_only_metadata }
     }
 }
 
@@ -187,7 +193,7 @@ impl ObjectAnswer {
     fn into_body(self) -> Body {
         match self {
             Self::Object(text) => text.into(),
-            Self::List(list) => Body::from_stream(stream::iter(list.map(Ok::<_, Infallible>))),
+            Self::List(list) => Body::from_stream(stream::iter(list)),
             Self::Watch(watch) => Body::from_stream(stream::unfold(watch, async |mut watch| {
                 let event = watch.next().await?;
                 Some((Ok::<_, Infallible>(event), watch))

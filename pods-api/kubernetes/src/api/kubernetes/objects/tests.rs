@@ -1,10 +1,11 @@
 use axum::body::BodyDataStream;
 use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
-use pods_api_core::access::{PeerKey, Resource, Rule, Shares};
+use pods_api_core::access::{Rule, Share, Shares};
 use pods_api_core::apiserver::{Event, ResourceVersion};
 use pods_api_core::objects::decode;
-use pods_api_core::pod::Snapshot;
+use pods_api_core::pod::{ByteMeter, Snapshot};
+use pods_api_core::service::OpenLists;
 use serde_json::{Value, json};
 
 use super::*;
@@ -53,6 +54,11 @@ fn restricted(query: ObjectQuery, options: &str) -> ObjectRequest {
     ObjectRequest { visible: VisibleObjects::of(&grant, ObjectKind::Namespace), ..request(query, "") }
 }
 
+fn client() -> ListClient {
+    let lists = OpenLists::new(ByteMeter::default(), &Shares::default());
+    ListClient { lists, share: Share::alone(), report: Arc::new(drop) }
+}
+
 fn watch_from(start: StartAt) -> ObjectQuery {
     ObjectQuery::Watch(WatchParameters { start, has_bookmarks: true, timeout: None })
 }
@@ -62,12 +68,12 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 async fn answer(cache: &ObjectCache, request: ObjectRequest) -> Option<Value> {
-    let body = request.answer(cache)?;
+    let body = request.answer(cache, client())?;
     Some(serde_json::from_slice(&axum::body::to_bytes(body, usize::MAX).await.unwrap()).unwrap())
 }
 
 fn watch(cache: &ObjectCache, start: StartAt, labels: &str) -> BodyDataStream {
-    request(watch_from(start), labels).answer(cache).unwrap().into_data_stream()
+    request(watch_from(start), labels).answer(cache, client()).unwrap().into_data_stream()
 }
 
 /// The events that a watch has now: their types with the resource version, or with the code of an error.
@@ -157,11 +163,27 @@ async fn object_is_watched_from_its_own_version_and_leaves_with_its_last_selecte
     let start = StartAt::After(Revision(3));
     let query = ObjectQuery::Watch(WatchParameters { start, has_bookmarks: false, timeout: None });
     let of_one = ObjectRequest { name: Some("a".to_owned()), ..request(query, "team=red") };
-    let mut watch = of_one.answer(&cache).unwrap().into_data_stream();
+    let mut watch = of_one.answer(&cache, client()).unwrap().into_data_stream();
     change(&cache, "MODIFIED", &namespace("a", 11, "blue"));
     let event: Value = serde_json::from_slice(&watch.next().await.unwrap().unwrap()).unwrap();
     assert_eq!(event["type"], "DELETED");
     assert_eq!(event["object"]["metadata"], namespace("a", 11, "red")["metadata"]);
+}
+
+#[tokio::test]
+async fn watch_from_the_version_of_a_get_has_the_changes_that_came_before_it() {
+    let cache = cache();
+    change(&cache, "MODIFIED", &namespace("b", 11, "red"));
+    change(&cache, "MODIFIED", &namespace("a", 12, "blue"));
+    change(&cache, "DELETED", &namespace("a", 13, "blue"));
+    let from = |version| {
+        let query = watch_from(StartAt::After(Revision(version)));
+        let of_a = ObjectRequest { name: Some("a".to_owned()), ..request(query, "") };
+        events(&mut of_a.answer(&cache, client()).unwrap().into_data_stream())
+    };
+    assert_eq!(from(3), ["MODIFIED 12", "DELETED 13"]);
+    assert_eq!(from(12), ["DELETED 13"]);
+    assert_eq!(from(2), ["ERROR 410"], "the history lacks the change at version 3");
 }
 
 #[tokio::test]
@@ -175,52 +197,14 @@ async fn hidden_namespace_is_like_one_that_does_not_exist() {
         assert_eq!(answer(&cache, named(ObjectQuery::List)).await.unwrap()["items"], json!([]));
         // For a visible object, this version would be no error.
         let old = named(watch_from(StartAt::After(Revision(3))));
-        assert_eq!(events(&mut old.answer(&cache).unwrap().into_data_stream()), ["ERROR 410"]);
+        assert_eq!(events(&mut old.answer(&cache, client()).unwrap().into_data_stream()), ["ERROR 410"]);
     }
 
     let all = only_b(watch_from(StartAt::AllPods { marks_end: false }));
-    let mut watch = all.answer(&cache).unwrap().into_data_stream();
+    let mut watch = all.answer(&cache, client()).unwrap().into_data_stream();
     change(&cache, "DELETED", &namespace("a", 11, "red"));
     change(&cache, "ADDED", &namespace("c", 12, "red"));
     assert_eq!(events(&mut watch), ["ADDED 4", "ADDED 12"]);
-}
-
-#[tokio::test]
-async fn profile_hides_the_copies_in_each_form() {
-    const APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-    let cache = cache();
-    let annotated = |name, version, annotations: Value| {
-        let mut object = namespace(name, version, "red");
-        object["metadata"]["annotations"] = annotations;
-        object
-    };
-    let kept = json!({"note": format!("\"{APPLIED}\"\n")});
-    let all = json!({APPLIED: "secret", "note": kept["note"], "kapp.k14s.io/original": "secret"});
-    change(&cache, "MODIFIED", &annotated("a", 11, all.clone()));
-    change(&cache, "MODIFIED", &annotated("b", 12, json!({APPLIED: "secret"})));
-
-    let whole = answer(&cache, restricted(ObjectQuery::List, "methods=list")).await.unwrap();
-    assert_eq!(whole["items"][0]["metadata"]["annotations"], all);
-    let expected = [annotated("a", 11, kept), namespace("b", 12, "red")];
-    let list = answer(&cache, restricted(ObjectQuery::List, "profile=no-env")).await.unwrap();
-    assert_eq!(list["items"], json!(expected));
-
-    for is_only_metadata in [false, true] {
-        let of_a = |query| ObjectRequest {
-            name: Some("a".to_owned()),
-            is_only_metadata,
-            ..restricted(query, "profile=no-env")
-        };
-        assert_eq!(
-            answer(&cache, of_a(ObjectQuery::Get)).await.unwrap()["metadata"],
-            expected[0]["metadata"]
-        );
-        for start in [StartAt::AllPods { marks_end: false }, StartAt::After(Revision(10))] {
-            let mut watch = of_a(watch_from(start)).answer(&cache).unwrap().into_data_stream();
-            let event: Value = serde_json::from_slice(&watch.next().await.unwrap().unwrap()).unwrap();
-            assert_eq!(event["object"]["metadata"], expected[0]["metadata"]);
-        }
-    }
 }
 
 #[tokio::test]
@@ -252,23 +236,19 @@ async fn field_selector_has_the_fields_of_its_kind() {
 }
 
 #[test]
-fn long_list_counts_in_the_share_until_it_is_sent() {
+fn long_list_is_sent_in_parts_and_keeps_what_a_new_list_has_replaced() {
     let cache = cache();
     let items: Vec<_> = (1000..2000).map(|number| namespace(&format!("n{number}"), number, "red")).collect();
     list(&cache, 2000, &items);
-    let shares = Shares::default();
-    let Ok(ObjectAnswer::List(mut parts)) = request(ObjectQuery::List, "").read(&cache) else {
+    let Ok(ObjectAnswer::List(parts)) = request(ObjectQuery::List, "").read(&cache, client()) else {
         panic!("a list")
     };
-    parts.unsent.count_in(&shares.of(&PeerKey::User(7)));
+    let kept = cache.keep_for_list(&cache.borrow().objects["n1000"]);
+    assert_eq!(kept.outdated_bytes(), 0);
+    list(&cache, 3000, &[]);
+    assert_eq!(kept.outdated_bytes(), kept.memory_bytes());
 
-    let mut text = Vec::new();
-    let mut held = vec![shares.held(Resource::Bytes)];
-    for part in &mut parts {
-        text.extend_from_slice(&part);
-        held.push(shares.held(Resource::Bytes));
-    }
-    assert_eq!(serde_json::from_slice::<Value>(&text).unwrap()["items"], json!(items));
-    assert!(held.len() > 2 && held[0] > text.len() && held.is_sorted_by(|one, next| one > next), "{held:?}");
-    assert_eq!(held.last(), Some(&0));
+    let parts: Vec<_> = parts.map(Result::unwrap).collect();
+    assert!(parts.len() > 1);
+    assert_eq!(serde_json::from_slice::<Value>(&parts.concat()).unwrap()["items"], json!(items));
 }

@@ -1,19 +1,18 @@
 //! A watch of the cached objects. It is a position in their history, so it keeps no events in memory.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 
 use bytes::Bytes;
-use pods_api_core::access::Share;
-use pods_api_core::objects::{CachedObjects, VersionExpired};
+use pods_api_core::objects::{CachedObjects, ListedObject, ObjectCache, VersionExpired};
 use pods_api_core::pod::Revision;
 use tokio::sync::watch::{Receiver, Ref};
 
 use super::super::options::{StartAt, WatchParameters};
 use super::super::status::KubernetesStatus;
+use super::super::unsent::{ListClient, Unsent};
 use super::super::watch_timer::WatchTimer;
 use super::ObjectRequest;
 use super::format::error_event;
-use super::list::UnsentObjects;
 
 /// An open watch.
 pub(super) struct ObjectWatch {
@@ -38,19 +37,20 @@ enum WatchEnd {
 }
 
 struct InitialObjects {
-    unsent: UnsentObjects,
+    unsent: Unsent<ListedObject>,
     marks_end: bool,
 }
 
 impl ObjectWatch {
-    /// Opens a watch of the cached objects. `current` is the value that the channel `cached` has now.
+    /// Opens a watch of the cached objects. `current` is the value that `cache` has now.
     ///
     /// Returns `None` if the client asks for initial objects at a newer resource version than the cache has.
     pub(super) fn new(
         request: ObjectRequest,
         parameters: WatchParameters,
         current: Ref<'_, CachedObjects>,
-        cached: Receiver<CachedObjects>,
+        cache: &ObjectCache,
+        client: ListClient,
     ) -> Option<Self> {
         // The watch first sends the `initial` objects, if any, and then the changes after `version`.
         let (initial, version) = match parameters.start {
@@ -63,10 +63,13 @@ impl ObjectWatch {
             StartAt::After(version) => (None, request.start_in(&current, version)),
         };
         let CachedObjects { replacements, failures, .. } = *current;
+        let cached = cache.subscribe();
         drop(current);
 
-        let initial = initial
-            .map(|(objects, marks_end)| InitialObjects { unsent: request.selected_in(&objects), marks_end });
+        let initial = initial.map(|(objects, marks_end)| InitialObjects {
+            unsent: request.selected_in(&objects, cache, client),
+            marks_end,
+        });
         Some(Self {
             request,
             cached,
@@ -79,16 +82,9 @@ impl ObjectWatch {
         })
     }
 
-    /// Counts the initial objects in a share until they are sent.
-    pub(super) fn count_in(&mut self, share: &Arc<Share>) {
-        if let Some(initial) = &mut self.initial {
-            initial.unsent.count_in(share);
-        }
-    }
-
     /// Whether all initial objects have been sent.
-    pub(super) fn is_synced(&self) -> bool {
-        self.initial.as_ref().is_none_or(|initial| initial.unsent.is_empty())
+    pub(super) fn is_synced(&mut self) -> bool {
+        self.initial.as_mut().is_none_or(|initial| initial.unsent.read(|rest| rest.is_empty()) == Ok(true))
     }
 
     pub(super) fn has_expired(&self) -> bool {
@@ -109,12 +105,7 @@ impl ObjectWatch {
                 Ok(Some(event)) => return Some(event),
                 Ok(None) => {}
                 // The history lacks changes that the client needs. It gets 410, and lists again.
-                Err(VersionExpired) => {
-                    self.end = Some(WatchEnd::Expired);
-                    let status =
-                        KubernetesStatus::expired(format!("too old resource version: {}", self.version));
-                    return Some(error_event(&status));
-                }
+                Err(VersionExpired) => return Some(self.expire()),
             }
 
             // The client has all changes. Wait for another one, for the next bookmark, or for the timeout.
@@ -135,12 +126,24 @@ impl ObjectWatch {
     /// end, if the client wants it. `None` after that.
     fn next_initial(&mut self) -> Option<Bytes> {
         let InitialObjects { unsent, marks_end } = self.initial.as_mut()?;
-        if let Some(object) = unsent.pop() {
+        let marks_end = *marks_end;
+        let next = unsent.read(VecDeque::pop_front);
+        if let Ok(Some(object)) = next {
             return Some(self.request.format().event("ADDED", &object));
         }
-        let marks_end = *marks_end;
+
         self.initial = None;
+        if next.is_err() {
+            // The initial objects have broken off, so the client must list again.
+            return Some(self.expire());
+        }
         marks_end.then(|| self.bookmark(true))
+    }
+
+    /// Ends the watch, and returns the event that makes the client list again.
+    fn expire(&mut self) -> Bytes {
+        self.end = Some(WatchEnd::Expired);
+        error_event(&KubernetesStatus::expired(format!("too old resource version: {}", self.version)))
     }
 
     /// Returns the event for the next change that the request selects, and moves past that change. `None` if
