@@ -279,6 +279,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(clients::install_prometheus),
     },
     Prerequisite {
+        description: "vmagent, for the test of released agents",
+        purposes: &[Purpose::Test],
+        is_present: || clients::vmagent().is_dir(),
+        seconds: 10,
+        installation: Installation::Other(clients::install_vmagent),
+    },
+    Prerequisite {
         description: "containerd 2.x, for a real node",
         purposes: &[Purpose::Test, Purpose::Cluster],
         is_present: || crate::cache::is_recent(&programs::containerd_directory(programs::CONTAINERD_SUITE)),

@@ -32,6 +32,7 @@ mod platforms;
 mod printed;
 mod reboots;
 mod registry;
+mod released_agents;
 mod restarts;
 mod seccomp;
 mod second_server;
