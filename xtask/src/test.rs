@@ -14,6 +14,7 @@ use std::thread;
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 use pods_api_testnode::programs::{self, KUBELET_VARIABLE, OTHER_KUBELETS, VERSION_VARIABLE};
+use pods_api_testnode::slow_tools::BLOCKING_TIER;
 
 pub(crate) use self::ordinary::run as run_on_ordinary_machine;
 pub(crate) use self::quick::PACKAGES as QUICK_PACKAGES;
@@ -80,7 +81,8 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             "the slow tier can take an hour on two cores; `cargo xtask test --tier blocking` runs what CI runs",
         );
     }
-    setup::ensure(Purpose::Test)?;
+    let is_blocking_only = arguments.tier == Some(Tier::Blocking);
+    setup::ensure(if is_blocking_only { Purpose::BlockingTest } else { Purpose::Test })?;
     check_named_tests()?;
 
     // Run all stages even if one fails, so that one run shows every failure.
@@ -112,6 +114,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let mut nextest = nextest();
     nextest.args(ALL_TESTS);
+    if is_blocking_only {
+        nextest.env(BLOCKING_TIER, "1");
+    }
     if !filters.is_empty() {
         nextest.args(["--filterset", &filters.join(" & ")]);
     }

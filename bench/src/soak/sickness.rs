@@ -9,11 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, ensure};
-use pods_api_testnode::TestNode;
+use pods_api_testnode::{TestNode, slow_tools};
 
 use crate::measure::Cgroup;
 
-const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 /// The file with the offset of the servers' clock.
 const OFFSET: &str = "/etc/kubernetes/clock-offset";
 
@@ -35,8 +34,9 @@ impl Sickness {
 
     /// Makes a process follow [`Self::shift_clock`].
     pub(super) fn prepare(command: &mut Command) -> anyhow::Result<()> {
-        let library = format!("/usr/lib/{}-linux-gnu/{LIBRARY}", std::env::consts::ARCH);
-        ensure!(Path::new(&library).exists(), "{library} is missing; run cargo xtask setup --for cluster");
+        let path = slow_tools::libfaketime();
+        let library = path.display();
+        ensure!(path.exists(), "{library} is missing; run cargo xtask setup --for cluster");
         command.args([format!("LD_PRELOAD={library}"), format!("FAKETIME_TIMESTAMP_FILE={OFFSET}")]);
         command.args(["FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"]);
         Ok(())

@@ -14,7 +14,7 @@ use crate::shell::{cargo, go, in_root, run};
 pub(super) fn build(clients: Clients) -> Result<()> {
     let sources = &clients.sources();
     cache::keep(&clients.directory(), |scratch, programs| match clients {
-        Clients::GrpcGo | Clients::ClientGo | Clients::Tracer => {
+        Clients::GrpcGo | Clients::ClientGo | Clients::Tracer | Clients::Enrichers => {
             run(go_into(programs, sources, "build").arg("./..."))
         }
         Clients::OlderClientGo => {
@@ -25,8 +25,8 @@ pub(super) fn build(clients: Clients) -> Result<()> {
         Clients::KubeletProber => run(go_into(programs, sources, "build").arg("./prober")),
         Clients::GoLibrary => build_go_library(programs, sources),
         Clients::Shipper => {
-            run(go_into(programs, sources, "build").args([".", "shipper"]))?;
-            run(go_into(programs, sources, "test").args(["-c", "-vet=off", "shipper/..."]))
+            run(go_into(programs, sources, "build").arg("."))?;
+            run(go_into(programs, sources, "test").args(["-c", "-vet=off", "./..."]))
         }
         Clients::KubeRs => build_kube_rs(programs, sources, scratch),
         Clients::Java => build_java(programs, sources),
@@ -55,8 +55,9 @@ fn build_go_library(programs: &Path, module: &Path) -> Result<()> {
 fn build_kube_rs(programs: &Path, package: &Path, scratch: &Path) -> Result<()> {
     let target = scratch.join("target");
     let mut cargo = cargo();
+    // If `CARGO_BUILD_BUILD_DIR` is set, as in CI, this reuses the dependencies that the server has, too.
     cargo.args(["build", "--quiet", "--locked", "--target-dir"]).arg(&target);
-    run(cargo.env_remove("CARGO_BUILD_BUILD_DIR").current_dir(package))?;
+    run(cargo.current_dir(package))?;
 
     for name in ["kube-rs-informer", "vector"] {
         let built = target.join("debug").join(name);

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use pods_api_testnode::architecture;
 use pods_api_testnode::programs::clients_directory;
+use pods_api_testnode::{architecture, slow_tools};
 
 use crate::cache;
 use crate::debian::Release;
@@ -34,7 +34,7 @@ pub(super) const PYTHON: Packages = Packages {
 pub(super) const KOPF: Packages = Packages {
     client: "pods-api/tests/clients/twins/kopf",
     list: "requirements.txt",
-    installed: || clients_directory().join("kopf/installed-requirements.txt"),
+    installed: || slow_tools::kopf().join("installed-requirements.txt"),
 };
 
 pub(super) const NODE: Packages = Packages {
@@ -92,19 +92,14 @@ pub(super) fn install_kopf() -> Result<()> {
     run(in_root(clients_directory().join("python/bin/python"))
         .args(["-m", "pip", "--python=/usr/bin/python3", "install", "--quiet", "--disable-pip-version-check"])
         .args(["--upgrade", "--target"])
-        .arg(clients_directory().join("kopf"))
+        .arg(slow_tools::kopf())
         .arg("--requirement")
         .arg(KOPF.list()))?;
     KOPF.record()
 }
 
-/// The directory in which its test expects stern.
-pub(super) fn stern() -> PathBuf {
-    clients_directory().join("stern")
-}
-
 pub(super) fn install_stern() -> Result<()> {
-    conda::install_programs(&["stern=1.34.0".to_owned()], &["stern"], &stern())
+    conda::install_programs(&["stern=1.34.0".to_owned()], &["stern"], &slow_tools::stern())
 }
 
 /// Installs into `node_modules` in the client's directory.

@@ -41,7 +41,10 @@ pub(crate) enum Purpose {
     Cluster,
     /// `cluster --prebuilt`.
     PrebuiltCluster,
+    /// `test`, with both tiers.
     Test,
+    /// `test --tier blocking`, which CI runs.
+    BlockingTest,
     /// What `test --runtimes all` needs in addition.
     Crio,
     /// What the step `status` of `release` needs in addition.
@@ -58,6 +61,8 @@ pub(crate) enum Purpose {
     Chart,
     Fuzz,
     Vm,
+    /// What a virtual machine with a whole Debian system needs in addition.
+    DebianVm,
     /// `vm --node`.
     Node,
     /// `image` and `deb`.
@@ -94,10 +99,7 @@ pub(crate) fn ensure(purpose: Purpose) -> Result<()> {
             "a quick test must not run a command that installs tools; move the test to pods-api/tests/system"
         );
     }
-    let missing: Vec<&Prerequisite> = PREREQUISITES
-        .iter()
-        .filter(|prerequisite| prerequisite.purposes.contains(&purpose) && !(prerequisite.is_present)())
-        .collect();
+    let missing: Vec<_> = needed_for(purpose).filter(|prerequisite| !(prerequisite.is_present)()).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -117,6 +119,12 @@ pub(crate) fn ensure(purpose: Purpose) -> Result<()> {
         prerequisite.check()?;
     }
     Ok(())
+}
+
+fn needed_for(purpose: Purpose) -> impl Iterator<Item = &'static Prerequisite> {
+    PREREQUISITES.iter().filter(move |Prerequisite { purposes, .. }| {
+        purposes.contains(&purpose) || (purpose == Purpose::Test && purposes.contains(&Purpose::BlockingTest))
+    })
 }
 
 fn install_debian_packages(missing: &[&Prerequisite]) -> Result<()> {
@@ -151,5 +159,37 @@ fn format_estimate(seconds: u64) -> String {
         0..45 => "less than a minute".to_owned(),
         45..90 => "about a minute".to_owned(),
         _ => format!("about {} minutes", (seconds + 30) / 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::catch_unwind;
+    use std::process::Command;
+
+    use pods_api_testnode::slow_tools::BLOCKING_TIER;
+
+    use super::*;
+
+    /// A test finds a tool by the same function as `is_present`. If that function allowed a tool which CI
+    /// does not install, a blocking test could pass on a developer's machine and fail on a new one.
+    #[test]
+    fn blocking_tier_can_reach_exactly_the_tools_that_are_installed_for_it() {
+        if std::env::var_os(BLOCKING_TIER).is_none() {
+            let mut test = Command::new(std::env::current_exe().unwrap());
+            let output = test.arg("blocking_tier_can_reach").env(BLOCKING_TIER, "1").output().unwrap();
+            let printed = String::from_utf8_lossy(&output.stdout);
+            assert!(printed.contains("ok. 1 passed"), "{printed}");
+            return;
+        }
+        for prerequisite in needed_for(Purpose::Test) {
+            // Only xtask runs this one, and installs it first.
+            if prerequisite.purposes.contains(&Purpose::DebianVm) {
+                continue;
+            }
+            let is_reachable = catch_unwind(prerequisite.is_present).is_ok();
+            let is_installed = prerequisite.purposes.contains(&Purpose::BlockingTest);
+            assert_eq!(is_reachable, is_installed, "{}", prerequisite.description);
+        }
     }
 }

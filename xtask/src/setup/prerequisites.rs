@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use pods_api_testnode::{Clients, programs};
+use pods_api_testnode::{Clients, programs, slow_tools};
 
 use crate::containerd;
 use crate::package::{ARM64_TARGET, materials};
@@ -44,12 +44,13 @@ impl Prerequisite {
     }
 }
 
-/// All prerequisites. Debian packages are installed first, then the others in this order.
+/// All prerequisites. Debian packages are installed first, then the others in this order. The downloads come
+/// before the long builds, because `.ci/run` compiles the tests during them.
 pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "Python 3 with venv, for the Python client tests and for tools",
         purposes: &[
-            Purpose::Test,
+            Purpose::BlockingTest,
             Purpose::QuickTest,
             Purpose::Cluster,
             Purpose::Node,
@@ -62,14 +63,14 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "openssl, to create certificates",
-        purposes: &[Purpose::Test, Purpose::QuickTest, Purpose::PrebuiltCluster, Purpose::Cluster],
+        purposes: &[Purpose::BlockingTest, Purpose::QuickTest, Purpose::PrebuiltCluster, Purpose::Cluster],
         is_present: || has_program("openssl"),
         seconds: 5,
         installation: Installation::Debian(&["openssl"]),
     },
     Prerequisite {
         description: "curl, a client in the tests and the documentation",
-        purposes: &[Purpose::Test, Purpose::QuickTest, Purpose::PrebuiltCluster, Purpose::Cluster],
+        purposes: &[Purpose::BlockingTest, Purpose::QuickTest, Purpose::PrebuiltCluster, Purpose::Cluster],
         is_present: || has_program("curl"),
         seconds: 5,
         installation: Installation::Debian(&["curl"]),
@@ -77,14 +78,14 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     // Node.js from other sources contains npm, and conflicts with Debian's package of it.
     Prerequisite {
         description: "Node.js with npm, for the client tests",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || has_program("node") && has_program("npm"),
         seconds: 40,
         installation: Installation::Debian(&["nodejs", "npm"]),
     },
     Prerequisite {
         description: "Java with Maven, for the client tests",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || has_program("javac") && has_program("mvn"),
         seconds: 40,
         installation: Installation::Debian(&["default-jdk-headless", "maven"]),
@@ -92,27 +93,27 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "Ruby with kubeclient, the library of Fluentd, for the tests of agents",
         purposes: &[Purpose::Test],
-        is_present: || succeeds(Command::new("/usr/bin/ruby").args(["-e", "gem 'kubeclient'"])),
+        is_present: slow_tools::has_ruby,
         seconds: 15,
         installation: Installation::Debian(&["ruby", "ruby-kubeclient"]),
     },
     Prerequisite {
         description: "promtool, for the tests of the alerts",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || clients::promtool().is_dir(),
         seconds: 10,
         installation: Installation::Other(clients::install_promtool),
     },
     Prerequisite {
         description: "systemd, for the tests of restarts",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || Path::new("/lib/systemd/systemd").exists(),
         seconds: 10,
         installation: Installation::Debian(&["systemd"]),
     },
     Prerequisite {
         description: "protoc and valgrind, for the tests",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || {
             ["protoc", "valgrind"].iter().all(|program| has_program(program))
                 && Path::new("/usr/include/google/protobuf/duration.proto").is_file()
@@ -122,7 +123,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "bpftool, which shows the eBPF maps",
-        purposes: &[Purpose::Test, Purpose::PrebuiltCluster, Purpose::Cluster],
+        purposes: &[Purpose::BlockingTest, Purpose::PrebuiltCluster, Purpose::Cluster],
         is_present: || has_program("bpftool") || Path::new("/usr/sbin/bpftool").is_file(),
         seconds: 5,
         installation: Installation::Debian(&["bpftool"]),
@@ -132,7 +133,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         description: "containerd with runc, to run containers",
         purposes: &[
             Purpose::Newcomer,
-            Purpose::Test,
+            Purpose::BlockingTest,
             Purpose::Containers,
             Purpose::PrebuiltCluster,
             Purpose::Cluster,
@@ -145,7 +146,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "CNI plugins, iproute2, iptables and busybox, for the containers",
         purposes: &[
-            Purpose::Test,
+            Purpose::BlockingTest,
             Purpose::Containers,
             Purpose::PrebuiltCluster,
             Purpose::Cluster,
@@ -166,7 +167,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "a compiler for BPF, for the eBPF programs",
         purposes: &[
-            Purpose::Test,
+            Purpose::BlockingTest,
             Purpose::Bench,
             Purpose::Vm,
             Purpose::Node,
@@ -185,13 +186,13 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "libfaketime and mke2fs, for the faults of the soak",
         purposes: &[Purpose::Test, Purpose::Cluster],
-        is_present: || has_program("faketime") && has_program("mke2fs"),
+        is_present: || slow_tools::libfaketime().is_file() && has_program("mke2fs"),
         seconds: 5,
         installation: Installation::Debian(&["faketime", "e2fsprogs"]),
     },
     Prerequisite {
         description: "binutils and dpkg-dev, to create packages",
-        purposes: &[Purpose::Test, Purpose::Vm, Purpose::Package],
+        purposes: &[Purpose::BlockingTest, Purpose::Vm, Purpose::Package],
         is_present: || has_program("objcopy") && has_program("dpkg-shlibdeps"),
         seconds: 5,
         installation: Installation::Debian(&["binutils", "dpkg-dev"]),
@@ -213,7 +214,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "QEMU and busybox, for virtual machines",
-        purposes: &[Purpose::Test, Purpose::Vm, Purpose::Node],
+        purposes: &[Purpose::BlockingTest, Purpose::Vm, Purpose::Node],
         is_present: || has_program("qemu-system-x86_64") && Path::new("/bin/busybox").is_file(),
         seconds: 20,
         installation: Installation::Debian(&["qemu-system-x86", "busybox-static"]),
@@ -227,7 +228,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "mmdebstrap, which creates Debian systems for virtual machines and for checks",
-        purposes: &[Purpose::Test, Purpose::Vm, Purpose::Newcomer, Purpose::Dockerfile],
+        purposes: &[Purpose::Test, Purpose::DebianVm, Purpose::Newcomer, Purpose::Dockerfile],
         is_present: || has_program("mmdebstrap"),
         seconds: 5,
         installation: Installation::Debian(&["mmdebstrap"]),
@@ -266,14 +267,14 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "Helm, to test and package the chart",
-        purposes: &[Purpose::Test, Purpose::Release, Purpose::Chart, Purpose::Publish],
+        purposes: &[Purpose::BlockingTest, Purpose::Release, Purpose::Chart, Purpose::Publish],
         is_present: || programs::helm().is_file(),
         seconds: 10,
         installation: Installation::Other(|| conda::install_helm(programs::HELM_VERSION)),
     },
     Prerequisite {
         description: "Prometheus, to discover pods",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || clients::prometheus().is_file(),
         seconds: 10,
         installation: Installation::Other(clients::install_prometheus),
@@ -287,7 +288,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "containerd 2.x, for a real node",
-        purposes: &[Purpose::Test, Purpose::Cluster],
+        purposes: &[Purpose::BlockingTest, Purpose::Cluster],
         is_present: || crate::cache::is_recent(&programs::containerd_directory(programs::CONTAINERD_SUITE)),
         seconds: 15,
         installation: Installation::Other(|| {
@@ -318,7 +319,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "cargo-nextest, the test runner",
-        purposes: &[Purpose::Test, Purpose::QuickTest],
+        purposes: &[Purpose::BlockingTest, Purpose::QuickTest],
         is_present: || has_program("cargo-nextest"),
         seconds: 10,
         installation: Installation::Tool(&tools::NEXTEST),
@@ -375,7 +376,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "bpf-linker, which links the eBPF programs",
         purposes: &[
-            Purpose::Test,
+            Purpose::BlockingTest,
             Purpose::Bench,
             Purpose::Vm,
             Purpose::Node,
@@ -390,7 +391,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "Go 1.26 or later, for the Go client tests and to build Kubernetes",
         purposes: &[
-            Purpose::Test,
+            Purpose::BlockingTest,
             Purpose::Crio,
             Purpose::Status,
             Purpose::Cluster,
@@ -404,8 +405,50 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Tool(&tools::GO),
     },
     Prerequisite {
+        description: "grpcurl, for the commands in the documentation",
+        purposes: &[Purpose::BlockingTest, Purpose::PrebuiltCluster, Purpose::Cluster],
+        is_present: || clients::grpcurl().is_file(),
+        seconds: 60,
+        installation: Installation::Other(clients::install_grpcurl),
+    },
+    Prerequisite {
+        description: "the Python packages of the client tests",
+        purposes: &[Purpose::BlockingTest],
+        is_present: || clients::PYTHON.are_installed(),
+        seconds: 15,
+        installation: Installation::Other(clients::install_python_packages),
+    },
+    Prerequisite {
+        description: "kopf and kr8s, Python clients for the tests of moved agents",
+        purposes: &[Purpose::Test],
+        is_present: || clients::KOPF.are_installed(),
+        seconds: 10,
+        installation: Installation::Other(clients::install_kopf),
+    },
+    Prerequisite {
+        description: "stern, a reader of logs for the tests of moved agents",
+        purposes: &[Purpose::Test],
+        is_present: || slow_tools::stern().is_dir(),
+        seconds: 10,
+        installation: Installation::Other(clients::install_stern),
+    },
+    Prerequisite {
+        description: "the clients in Java",
+        purposes: &[Purpose::BlockingTest],
+        is_present: || Clients::Java.directory().is_dir(),
+        seconds: 25,
+        installation: Installation::Other(|| client_builds::build(Clients::Java)),
+    },
+    Prerequisite {
+        description: "the Node.js gRPC packages",
+        purposes: &[Purpose::BlockingTest],
+        is_present: || clients::NODE.are_installed(),
+        seconds: 10,
+        installation: Installation::Other(clients::install_node_packages),
+    },
+    Prerequisite {
         description: "the programs of Kubernetes, for a real node",
-        purposes: &[Purpose::Test, Purpose::Cluster, Purpose::Node],
+        purposes: &[Purpose::BlockingTest, Purpose::Cluster, Purpose::Node],
         is_present: programs::are_built,
         seconds: 600,
         installation: Installation::Other(|| Ok(programs::build(|progress| say(progress))?)),
@@ -440,35 +483,35 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     },
     Prerequisite {
         description: "the kubelet's prober",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || Clients::KubeletProber.directory().is_dir(),
         seconds: 10,
         installation: Installation::Other(|| client_builds::build(Clients::KubeletProber)),
     },
     Prerequisite {
         description: "the client with grpc-go",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || Clients::GrpcGo.directory().is_dir(),
         seconds: 10,
         installation: Installation::Other(|| client_builds::build(Clients::GrpcGo)),
     },
     Prerequisite {
         description: "the clients with client-go",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || Clients::ClientGo.directory().is_dir(),
         seconds: 30,
         installation: Installation::Other(|| client_builds::build(Clients::ClientGo)),
     },
     Prerequisite {
         description: "the client with an older client-go",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || Clients::OlderClientGo.directory().is_dir(),
         seconds: 70,
         installation: Installation::Other(|| client_builds::build(Clients::OlderClientGo)),
     },
     Prerequisite {
         description: "the tests of the Go library",
-        purposes: &[Purpose::Test],
+        purposes: &[Purpose::BlockingTest],
         is_present: || Clients::GoLibrary.directory().is_dir(),
         seconds: 60,
         installation: Installation::Other(|| client_builds::build(Clients::GoLibrary)),
@@ -481,60 +524,26 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
         installation: Installation::Other(|| client_builds::build(Clients::Tracer)),
     },
     Prerequisite {
-        description: "the example shipper, and OpenTelemetry's processor beside it",
-        purposes: &[Purpose::Test],
+        description: "the example shipper",
+        purposes: &[Purpose::BlockingTest],
         is_present: || Clients::Shipper.directory().is_dir(),
-        seconds: 15,
+        seconds: 10,
         installation: Installation::Other(|| client_builds::build(Clients::Shipper)),
     },
     Prerequisite {
-        description: "the clients with kube-rs",
+        description: "OpenTelemetry's processor, to compare the example shipper with",
         purposes: &[Purpose::Test],
+        is_present: || Clients::Enrichers.directory().is_dir(),
+        seconds: 10,
+        installation: Installation::Other(|| client_builds::build(Clients::Enrichers)),
+    },
+    // This is last, because it waits for any other cargo that uses the same build directory.
+    Prerequisite {
+        description: "the clients with kube-rs",
+        purposes: &[Purpose::BlockingTest],
         is_present: || Clients::KubeRs.directory().is_dir(),
         seconds: 60,
         installation: Installation::Other(|| client_builds::build(Clients::KubeRs)),
-    },
-    Prerequisite {
-        description: "grpcurl, for the commands in the documentation",
-        purposes: &[Purpose::Test, Purpose::PrebuiltCluster, Purpose::Cluster],
-        is_present: || clients::grpcurl().is_file(),
-        seconds: 60,
-        installation: Installation::Other(clients::install_grpcurl),
-    },
-    Prerequisite {
-        description: "the Python packages of the client tests",
-        purposes: &[Purpose::Test],
-        is_present: || clients::PYTHON.are_installed(),
-        seconds: 15,
-        installation: Installation::Other(clients::install_python_packages),
-    },
-    Prerequisite {
-        description: "kopf and kr8s, Python clients for the tests of moved agents",
-        purposes: &[Purpose::Test],
-        is_present: || clients::KOPF.are_installed(),
-        seconds: 10,
-        installation: Installation::Other(clients::install_kopf),
-    },
-    Prerequisite {
-        description: "stern, a reader of logs for the tests of moved agents",
-        purposes: &[Purpose::Test],
-        is_present: || clients::stern().is_dir(),
-        seconds: 10,
-        installation: Installation::Other(clients::install_stern),
-    },
-    Prerequisite {
-        description: "the clients in Java",
-        purposes: &[Purpose::Test],
-        is_present: || Clients::Java.directory().is_dir(),
-        seconds: 25,
-        installation: Installation::Other(|| client_builds::build(Clients::Java)),
-    },
-    Prerequisite {
-        description: "the Node.js gRPC packages",
-        purposes: &[Purpose::Test],
-        is_present: || clients::NODE.are_installed(),
-        seconds: 10,
-        installation: Installation::Other(clients::install_node_packages),
     },
 ];
 

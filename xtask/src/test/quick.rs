@@ -6,6 +6,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
+use pods_api_testnode::slow_tools::BLOCKING_TIER;
 
 use super::{nextest_run, skipped};
 use crate::setup::{self, Purpose};
@@ -45,7 +46,8 @@ const LEFT_OUT: [&str; 5] = [
 pub(super) fn run(arguments: &[String]) -> Result<ExitCode> {
     setup::ensure(Purpose::QuickTest)?;
     let mut nextest = nextest_run(WAITING_TESTS);
-    nextest.env(setup::FORBIDDEN, "1").args(["--profile=quick", "--lib", "--bin=xtask"]);
+    nextest.envs([(setup::FORBIDDEN, "1"), (BLOCKING_TIER, "1")]);
+    nextest.args(["--profile=quick", "--lib", "--bin=xtask"]);
     nextest.args(PACKAGES.map(|name| format!("--package={name}")));
     nextest.args(TESTS.map(|name| format!("--test={name}")));
     nextest.args(["--filterset", &format!("not ({})", LEFT_OUT.join(" | "))]).args(arguments);

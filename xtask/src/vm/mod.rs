@@ -142,6 +142,9 @@ impl<'a> Machines<'a> {
         if tests.iter().any(MachineTest::is_node) {
             setup::ensure(Purpose::Node)?;
         }
+        if tests.iter().any(MachineTest::has_debian_system) {
+            setup::ensure(Purpose::DebianVm)?;
+        }
         Ok(Self { tests, binaries: Binaries::build(platform)? })
     }
 
@@ -209,6 +212,10 @@ impl MachineTest {
 
     fn is_node(&self) -> bool {
         matches!(self, Self::Node | Self::CrunNode | Self::ChartNode)
+    }
+
+    fn has_debian_system(&self) -> bool {
+        matches!(self, Self::CrunNode | Self::ChartNode | Self::Package)
     }
 
     /// Runs the test and prints the result. Returns whether the test passed.

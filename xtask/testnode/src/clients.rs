@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cannot_run;
 use crate::programs::clients_directory;
+use crate::slow_tools::assert_slow_tier;
 
 /// The Go library, relative to the root of the checkout.
 const GO_LIBRARY: &str = "clients/go";
@@ -32,9 +33,10 @@ pub enum Clients {
     GoLibrary,
     /// `tracer`, the example.
     Tracer,
-    /// `shipper`, the example, with `NAME.test` for its packages, and `enrichers`, which runs it beside
-    /// OpenTelemetry's processor.
+    /// `shipper`, the example, with `NAME.test` for its packages.
     Shipper,
+    /// `enrichers`, which runs the shipper's code or OpenTelemetry's processor.
+    Enrichers,
     /// The real agents that run with and without pods-api, and `kube-proxy`.
     Twins,
     /// `prober`, which runs the kubelet's prober against servers of its own.
@@ -54,7 +56,8 @@ impl Clients {
             // This module has the versions of the other Go programs. The library's own has the oldest ones.
             Self::GoLibrary => "examples/clients/go",
             Self::Tracer => "examples/tracer",
-            Self::Shipper => "bench/enrichers",
+            Self::Shipper => "examples/shipper",
+            Self::Enrichers => "bench/enrichers",
             Self::Twins => "pods-api/tests/clients/twins",
             Self::KubeletProber => "xtask/testnode/kubernetes",
             Self::KubeRs => "pods-api/tests/clients/kube-rs",
@@ -64,12 +67,15 @@ impl Clients {
 
     /// The directory with the programs of the current sources. It is missing until they are built.
     pub fn directory(self) -> PathBuf {
+        if matches!(self, Self::Tracer | Self::Enrichers | Self::Twins) {
+            assert_slow_tier(&format!("the programs in {}", self.sources().display()));
+        }
         let mut sources = vec![self.sources()];
-        if matches!(self, Self::GoLibrary | Self::Tracer | Self::Shipper) {
+        if matches!(self, Self::GoLibrary | Self::Tracer | Self::Shipper | Self::Enrichers) {
             sources.push(checkout().join(GO_LIBRARY));
         }
-        if matches!(self, Self::Shipper) {
-            sources.push(checkout().join("examples/shipper"));
+        if matches!(self, Self::Enrichers) {
+            sources.push(Self::Shipper.sources());
         }
         clients_directory().join("programs").join(format!("{self:?}-{}", digest(&sources)))
     }

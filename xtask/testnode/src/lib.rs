@@ -40,6 +40,7 @@ mod requirements;
 mod seeds;
 mod skip;
 mod slot;
+pub mod slow_tools;
 mod worker;
 
 pub use child::stop_child;

@@ -10,6 +10,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::slow_tools::assert_slow_tier;
 use crate::{NodeError, Options, Version};
 
 /// The version of Kubernetes in `kubernetes/go.mod`.
@@ -90,6 +91,7 @@ pub fn kubelet_directory(version: &str) -> PathBuf {
 
 /// The directory with the programs of [`OLDEST_VERSION`].
 pub fn oldest_directory() -> PathBuf {
+    assert_slow_tier("the oldest Kubernetes");
     directory_of(OLDEST_VERSION)
 }
 

@@ -18,7 +18,8 @@ use pods_api_testnode::{Component, NODE_NAME, Version};
 use serde_json::json;
 
 use self::agents::{
-    ACCOUNT, Agent, Cluster, KUBECTL, MANAGER, NAMESPACE, VECTOR, WATCHER, manifest, output, retry,
+    ACCOUNT, Agent, Cluster, FLUENTD, KUBECTL, MANAGER, NAMESPACE, PROMETHEUS, VECTOR, WATCHER, manifest,
+    output, retry,
 };
 use self::twins::Twins;
 use super::agent::lines;
@@ -31,7 +32,7 @@ const GET_PODS: [&str; 4] = ["get", "pods", "--all-namespaces", "--output=name"]
 /// The short form of the other tests of the chart and of moved agents. Its only agent is kubectl.
 #[test]
 fn chart_serves_the_node_and_a_moved_agent() {
-    let Some(mut cluster) = Cluster::start(Version::Newest) else { return };
+    let Some(mut cluster) = Cluster::start(Version::Newest, &[&KUBECTL]) else { return };
     helm(&cluster, "install", &["--set", "agents.enabled=true"]);
     let sources =
         ["source/apiserver ok: ", "source/upstream ok: ", "source/manifest ok: ", "source/cri ok: "];
@@ -71,7 +72,10 @@ fn policy_moves_agents_by_their_label() {
     if !twins::are_installed() {
         return;
     }
-    let Some(mut cluster) = Cluster::start(Version::Newest) else { return };
+    // The twins replace the imitations of Fluentd and Vector.
+    let Some(mut cluster) = Cluster::start(Version::Newest, &[&PROMETHEUS, &MANAGER, &KUBECTL]) else {
+        return;
+    };
     helm(&cluster, "install", &[]);
     helm(&cluster, "upgrade", &["--set", "agents.enabled=true"]);
     wait_for_policy(&cluster);
@@ -101,7 +105,8 @@ fn policy_moves_agents_by_their_label() {
 
 #[test]
 fn inject_moves_agents_on_the_oldest_kubernetes() {
-    let Some(mut cluster) = Cluster::start(Version::Oldest) else { return };
+    let agents = &[&PROMETHEUS, &FLUENTD, &VECTOR, &MANAGER, &KUBECTL];
+    let Some(mut cluster) = Cluster::start(Version::Oldest, agents) else { return };
     // Even the most detailed log of the code that handles requests must have no token.
     let log = r#"extraArgs=["--log=info,pods_api::api=trace,pods_api::proxy=trace,hyper=trace,kube=trace"]"#;
     helm(&cluster, "install", &["--set", "agents.enabled=true", "--set-json", log]);

@@ -40,7 +40,7 @@ struct Processor(ChildGuard, BufReader<ChildStdout>);
 
 #[test]
 fn shipper_has_the_attributes_of_the_processor_also_after_restarts_in_an_outage() {
-    let Some(programs) = Clients::Shipper.find() else { return };
+    let (Some(programs), Some(_)) = (Clients::Shipper.find(), Clients::Enrichers.find()) else { return };
     let Some(mut node) = start(Options::default()) else { return };
     deployed::load_image(&node);
     helm_and_wait(&node, &["install", "pods-api", chart::path().to_str().unwrap()]);
@@ -246,7 +246,7 @@ fn expect_image_of_the_old_container(node: &TestNode, id: &str) {
 
 impl Processor {
     fn start(node: &TestNode) -> Self {
-        let mut command = node.command(Clients::Shipper.directory().join("enrichers")).unwrap();
+        let mut command = node.command(Clients::Enrichers.directory().join("enrichers")).unwrap();
         command.args(["--node", NODE_NAME]).env("KUBECONFIG", "/etc/kubernetes/admin.conf");
         let mut child = ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
         let answers = BufReader::new(child.0.stdout.take().unwrap());

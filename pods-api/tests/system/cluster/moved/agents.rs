@@ -8,7 +8,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use pods_api_testnode::{Clients, Options, TestNode, Version, programs};
+use pods_api_testnode::{Clients, Options, TestNode, Version, programs, slow_tools};
 use serde_json::Value;
 
 use crate::chart;
@@ -55,6 +55,7 @@ pub(super) struct Agent {
 pub(super) struct Cluster {
     pub(super) node: TestNode,
     pub(super) version: Version,
+    agents: &'static [&'static Agent],
     /// Whether the agents have their label.
     pub(super) is_moved: bool,
     /// The number of changes that the test has made to the objects.
@@ -64,16 +65,18 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts a node with the programs of the agents and the objects that they read. `None` if this machine
     /// cannot.
-    pub(super) fn start(version: Version) -> Option<Self> {
-        let programs = find_programs(version)?;
+    pub(super) fn start(version: Version, agents: &'static [&'static Agent]) -> Option<Self> {
+        chart::has_helm().then_some(())?;
+        let programs: Vec<_> =
+            agents.iter().map(|agent| find_program(agent, version)).collect::<Option<_>>()?;
         let node = crate::cluster::start(Options { version, ..Options::default() })?;
         let directory = node.path("/etc/kubernetes/clients");
         fs::create_dir(&directory).unwrap();
-        for (agent, program) in programs {
+        for (agent, program) in agents.iter().zip(programs) {
             symlink(program, directory.join(agent.name)).unwrap();
         }
         node.install(BINARY.as_ref()).unwrap();
-        let cluster = Self { node, version, is_moved: false, round: 0 };
+        let cluster = Self { node, version, agents, is_moved: false, round: 0 };
         cluster.apply(&manifest("workloads"));
         // Prometheus ignores pods without an address.
         let status = r#"--patch={"status": {"podIP": "10.245.0.2", "podIPs": [{"ip": "10.245.0.2"}]}}"#;
@@ -82,14 +85,9 @@ impl Cluster {
         Some(cluster)
     }
 
-    /// The agents of this node. With the newest version, the twins replace the imitations of Fluentd and
-    /// Vector.
+    /// The agents of this node.
     pub(super) fn agents(&self) -> impl DoubleEndedIterator<Item = &'static Agent> + use<> {
-        let agents: &[&Agent] = match self.version {
-            Version::Newest => &[&PROMETHEUS, &MANAGER, &KUBECTL],
-            Version::Oldest => &[&PROMETHEUS, &FLUENTD, &VECTOR, &MANAGER, &KUBECTL],
-        };
-        agents.iter().copied()
+        self.agents.iter().copied()
     }
 
     /// Runs kubectl as the administrator, at the API server.
@@ -235,30 +233,24 @@ pub(in crate::cluster) fn retry<T>(what: &str, mut attempt: impl FnMut() -> Resu
     }
 }
 
-/// Finds the program of each agent. `None` if one is missing.
-fn find_programs(version: Version) -> Option<[(&'static Agent, PathBuf); 5]> {
-    let clients = root().join("pods-api/tests/clients");
-    let prometheus = installed().join("prometheus/bin/prometheus");
-    let has_ruby = Command::new("/usr/bin/ruby").args(["-e", "gem 'kubeclient'"]).output();
-    for (name, is_installed) in [
-        ("Prometheus", prometheus.exists()),
-        ("Ruby with kubeclient", has_ruby.is_ok_and(|output| output.status.success())),
-    ] {
-        if !is_installed {
-            cannot_run(&format!("{name} is missing"));
+/// Finds the program of an agent. `None` if it is missing.
+fn find_program(agent: &Agent, version: Version) -> Option<PathBuf> {
+    let program = match (agent.name, version) {
+        ("prometheus", _) => installed().join("prometheus/bin/prometheus"),
+        ("fluentd", _) if !slow_tools::has_ruby() => {
+            cannot_run("Ruby with kubeclient is missing");
             return None;
         }
-    }
-    chart::has_helm().then_some(())?;
-    let kubernetes = match version {
-        Version::Newest => programs::directory(),
-        Version::Oldest => programs::oldest_directory(),
+        ("fluentd", _) => root().join("pods-api/tests/clients/ruby/fluentd.rb"),
+        ("vector", _) => Clients::KubeRs.find()?.join("vector"),
+        ("manager", _) => Clients::ClientGo.find()?.join("manager"),
+        ("kubectl", Version::Newest) => programs::directory().join("kubectl"),
+        ("kubectl", Version::Oldest) => programs::oldest_directory().join("kubectl"),
+        (name, _) => panic!("{name} has no program"),
     };
-    Some([
-        (&PROMETHEUS, prometheus),
-        (&FLUENTD, clients.join("ruby/fluentd.rb")),
-        (&VECTOR, Clients::KubeRs.find()?.join("vector")),
-        (&MANAGER, Clients::ClientGo.find()?.join("manager")),
-        (&KUBECTL, kubernetes.join("kubectl")),
-    ])
+    if !program.exists() {
+        cannot_run(&format!("{} is missing", program.display()));
+        return None;
+    }
+    Some(program)
 }

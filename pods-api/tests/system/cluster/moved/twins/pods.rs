@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use pods_api_testnode::{Clients, NODE_NAME, TEST_IMAGE};
+use pods_api_testnode::{Clients, NODE_NAME, TEST_IMAGE, slow_tools};
 use serde_json::{Value, json};
 
 use super::Twin;
@@ -17,7 +17,7 @@ const RBAC: &str = "rbac.authorization.k8s.io/v1";
 
 /// Whether the programs are installed. If not, reports that the test cannot run.
 pub(crate) fn are_installed() -> bool {
-    if !["kopf", "stern"].iter().all(|name| installed().join(name).exists()) {
+    if !slow_tools::kopf().exists() || !slow_tools::stern().exists() {
         cannot_run("kopf or stern is missing");
         return false;
     }
