@@ -48,17 +48,18 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         status(cargo().args(["fmt", "--all", "--check"]))?,
         status(cargo().args(["fmt", EBPF, "--check"]))?,
         status(cargo().args(["fmt", FUZZ, "--check"]))?,
-        status(&mut clippy(&["--workspace", "--lib", "--bins", "--tests", "--bench=*"]))?,
+        status(&mut clippy_for_arm64(&["--workspace", "--lib", "--bins", "--tests", "--bench=*"]))?,
         // `--tests` leaves out `system`, even if the same command names it.
-        status(&mut clippy(&["--workspace", "--test=*"]))?,
+        status(&mut clippy_for_arm64(&["--workspace", "--test=*"]))?,
+        // The server without the feature `testing`, as in a release.
+        status(&mut clippy_for_arm64(&["--package=pods-api"]))?,
         // For this machine, because rustup's stable compiler has no `core` for BPF.
         status(&mut clippy(&[EBPF, "--config=profile.dev.panic='abort'"]))?,
-        status(&mut clippy_for_arm64("--package=pods-api"))?,
-        // The fuzz targets have the dependencies of the server alone, which the stage before has checked.
-        status(&mut clippy_for_arm64(FUZZ))?,
-        // `--examples` selects the features of the tests, so that cargo checks no dependency again.
+        // In these two, `--examples` selects the features of the tests, so that cargo finds the dependencies
+        // checked.
+        status(&mut clippy_for_arm64(&[FUZZ, "--bins", "--examples"]))?,
         status(
-            cargo()
+            for_arm64(&mut cargo())
                 .args(["doc", "--workspace", "--lib", "--examples", "--no-deps"])
                 .env("RUSTDOCFLAGS", "-D warnings"),
         )?,
@@ -130,12 +131,18 @@ fn clippy(arguments: &[&str]) -> Command {
     clippy
 }
 
-/// Checks that a package compiles for arm64, with the code that only fuzz targets use. A check links nothing,
-/// so it needs no C compiler for arm64: `true` replaces the tools that would compile the C code of
-/// dependencies.
-fn clippy_for_arm64(package: &str) -> Command {
-    let mut clippy = clippy(&[package, "--target", ARM64_TARGET]);
-    clippy.env("RUSTFLAGS", "--cfg fuzzing");
-    clippy.envs(["CC", "CXX", "AR"].map(|tool| (format!("{tool}_aarch64_unknown_linux_gnu"), "true")));
+fn clippy_for_arm64(arguments: &[&str]) -> Command {
+    let mut clippy = clippy(arguments);
+    for_arm64(&mut clippy);
     clippy
+}
+
+/// Makes cargo check the code for arm64. No code of ours depends on the architecture, and the build of the
+/// tests shows that it compiles for this machine. So the dependencies need to be checked only once.
+///
+/// A check links nothing, so it needs no C compiler for arm64: `true` replaces the tools that would compile
+/// the C code of dependencies.
+fn for_arm64(cargo: &mut Command) -> &mut Command {
+    cargo.env("CARGO_BUILD_TARGET", ARM64_TARGET);
+    cargo.envs(["CC", "CXX", "AR"].map(|tool| (format!("{tool}_aarch64_unknown_linux_gnu"), "true")))
 }
