@@ -31,6 +31,7 @@ mod measure;
 mod namespaces;
 mod neighbour;
 mod peaks;
+mod process;
 mod report;
 mod servers;
 mod setup;

@@ -15,9 +15,10 @@ use crate::generate::{self, PodPlan, parse_node};
 use crate::launch::{self, RunningServer};
 use crate::load;
 use crate::measure::ServerCgroups;
+use crate::process::STEP;
 use crate::report::{Experiment, Figures, PODS_API, Unit, bytes, count};
 use crate::servers::SimulatedSources;
-use crate::setup::{ExperimentSetup, STEP};
+use crate::setup::ExperimentSetup;
 
 const ROUNDS: usize = 3;
 /// Numbers and sizes of pods: large pods, many pods, and as many failed pods as a cluster keeps by default.

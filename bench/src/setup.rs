@@ -6,14 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use signal_hook::consts::{SIGINT, SIGTERM};
 
 use crate::generate::PodPlan;
 use crate::launch::{self, ServerProgram, SimulatedNode};
+use crate::process::{STEP, catch_signals};
 use crate::report::text::progress;
-
-/// The time between checks for an interruption.
-pub(crate) const STEP: Duration = Duration::from_millis(200);
 
 /// The program to measure, the CPUs to use, and the state of the signal handler.
 pub(crate) struct ExperimentSetup {
@@ -26,15 +23,6 @@ pub(crate) struct ExperimentSetup {
     /// Set by SIGINT and SIGTERM. Their default action would end the process without removing servers and
     /// files.
     interrupted: Arc<AtomicBool>,
-}
-
-/// Returns a flag that SIGINT and SIGTERM set, instead of ending the process.
-pub(crate) fn catch_signals() -> anyhow::Result<Arc<AtomicBool>> {
-    let interrupted = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
-    }
-    Ok(interrupted)
 }
 
 impl ExperimentSetup {

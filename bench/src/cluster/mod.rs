@@ -29,8 +29,9 @@ use pods_api_testnode::{Component, TestNode};
 
 use crate::load::{self, KUBELET_SOCKET, PODS_API_SOCKET as OUR_SOCKET, Target, Watchers};
 use crate::measure::{Memory, Usage};
+use crate::process::STEP;
 use crate::report::{Experiment, Figures, Unit, bytes};
-use crate::setup::{ExperimentSetup, STEP};
+use crate::setup::ExperimentSetup;
 pub(crate) use dense::{DenseOptions, dense};
 use go_client::GoClient;
 pub(crate) use informers::{InformerOptions, informers};

@@ -14,8 +14,9 @@ use super::latencies::{AT_REST, Latencies, Samples, as_service};
 use super::{KUBELET_SOCKET, OUR_SOCKET, SYNC_TIMEOUT, pods, target};
 use crate::generate::PodPlan;
 use crate::load::list_pods;
+use crate::process::STEP;
 use crate::report::Figures;
-use crate::setup::{ExperimentSetup, STEP};
+use crate::setup::ExperimentSetup;
 
 const SPIN: &str = "while :; do :; done";
 /// The name of each condition, and what the spinning processes get.

@@ -10,9 +10,9 @@ use tonic::Code;
 use super::load_report::LoadReport;
 use crate::client::{EncodedCall, Settings};
 use crate::load::{self, LoadOutcome, Observer, RequestPace, RequestPlan, SingleCaller, Target};
+use crate::process::{STEP, catch_signals};
 
 use crate::report::text::{print, print_json, progress, progress_done};
-use crate::setup::{STEP, catch_signals};
 
 /// How many connections `connect` opens.
 const CONNECTIONS: u64 = 1_000;

@@ -6,7 +6,8 @@ use serde::Serialize;
 use tonic::Code;
 
 use crate::load::LoadOutcome;
-use crate::report::{Sample, Unit, count};
+use crate::measure::Sample;
+use crate::report::{Unit, count};
 
 const BAR_WIDTH: u64 = 40;
 const RATE_LIMIT: &str = "\

@@ -20,10 +20,10 @@ use crate::density::{DensityOptions, density};
 use crate::detect::detect;
 use crate::fleet::{FleetOptions, MovedOptions, chart, fleet, moved};
 use crate::kernel::{kernel, lookups};
-use crate::launch;
 use crate::namespaces::{NamespaceOptions, namespaces};
 use crate::neighbour::{neighbour, run_greedy_caller};
 use crate::peaks::{PeakOptions, peaks};
+use crate::process::raise_descriptor_limit;
 use crate::servers::{self, ServeOptions};
 use crate::soak::{SoakOptions, soak};
 use experiment::ExperimentCommand;
@@ -117,7 +117,7 @@ fn parse() -> Command {
 
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
     let command = parse();
-    launch::raise_descriptor_limit()?;
+    raise_descriptor_limit()?;
     match command {
         Command::Node(options) => node::node(&options)?,
         Command::Get(options) => load::get(&options)?,

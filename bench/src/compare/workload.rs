@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::client::{DEFAULT_WINDOW_BYTES, EncodedCall};
 use crate::launch::RunningServer;
 use crate::load::{self, FanoutPlan, RequestPace, RequestPlan, ServerProtocol, Target};
-use crate::report::Sample;
+use crate::measure::Sample;
 
 /// The length of each measurement.
 #[derive(Clone, Copy, Debug)]

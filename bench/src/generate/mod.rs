@@ -4,9 +4,7 @@
 mod random;
 mod template;
 
-use anyhow::Context as _;
 use bytes::Bytes;
-use pods_api_base::wire::PodView;
 use pods_api_base::wire::testing::{encode, plausible_json};
 use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
@@ -107,16 +105,12 @@ pub(crate) fn variables(count: usize) -> impl Iterator<Item = Value> {
         .map(|number| json!({"name": format!("VARIABLE_{number:03}"), "value": format!("{number:0>82}")}))
 }
 
-/// Returns the UID of an encoded pod.
-pub(crate) fn uid_of(pod: &[u8]) -> anyhow::Result<String> {
-    Ok(PodView::parse(pod).context("decoding a pod")?.uid.into_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::load::uid_of;
 
     #[test]
     fn pods_have_the_planned_size_and_unique_uids() {

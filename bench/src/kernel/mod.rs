@@ -16,11 +16,12 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::cgroups;
 
-use crate::generate::{PodPlan, uid_of};
+use crate::generate::PodPlan;
 use crate::launch::RunningServer;
 use crate::load;
-use crate::measure::Usage;
-use crate::report::{Experiment, Figures, Sample, Unit};
+use crate::load::uid_of;
+use crate::measure::{Sample, Usage};
+use crate::report::{Experiment, Figures, Unit};
 use crate::setup::ExperimentSetup;
 pub(crate) use http_lookups::lookups;
 use lookups::look_up;

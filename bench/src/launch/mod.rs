@@ -8,7 +8,6 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context as _;
-use rustix::process::{Resource, Rlimit};
 use rustix::thread::CpuSet;
 
 pub(crate) use pod_cgroups::PodCgroups;
@@ -71,12 +70,4 @@ pub(crate) fn cpus() -> anyhow::Result<Option<(usize, usize)>> {
     let allowed = rustix::thread::sched_getaffinity(None)?;
     let mut allowed = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu));
     Ok(allowed.next().zip(allowed.next()))
-}
-
-/// Raises the limit of open files to its maximum, for this process and the servers that it starts. A thousand
-/// connections need more than the usual limit.
-pub(crate) fn raise_descriptor_limit() -> anyhow::Result<()> {
-    let limit = rustix::process::getrlimit(Resource::Nofile);
-    rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
-        .context("raising the limit of open files")
 }

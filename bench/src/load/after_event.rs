@@ -9,8 +9,7 @@ use super::pod_changer::PodChanger;
 use super::target::Target;
 use super::watchers::Watchers;
 use crate::client::EncodedCall;
-use crate::measure::{Latency, LatencySummary};
-use crate::report::Sample;
+use crate::measure::{Latency, LatencySummary, Sample};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -8,8 +8,7 @@ use anyhow::ensure;
 use super::pod_changer::PodChanger;
 use super::target::Target;
 use super::watchers::Watchers;
-use crate::measure::Latency;
-use crate::report::Sample;
+use crate::measure::{Latency, Sample};
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time to wait for events after the last change.

@@ -37,7 +37,7 @@ pub(crate) use pod_changer::PodChanger;
 pub(crate) use requests::{RequestPace, RequestPlan, observed_request, request};
 pub(crate) use single::SingleCaller;
 pub(crate) use sync::{initial_sync, sync_sample};
-pub(crate) use target::{KUBELET_SOCKET, PODS_API_SOCKET, ServerProtocol, Target, get_calls, list_pods};
+pub(crate) use target::{KUBELET_SOCKET, PODS_API_SOCKET, Target, get_calls, list_pods, uid_of};
 pub(crate) use ten_agents::start_ten_agents;
 pub(crate) use watchers::Watchers;
 

@@ -7,8 +7,7 @@ use anyhow::ensure;
 use tonic::Code;
 
 use super::target::Target;
-use crate::measure::{Costs, Latency, Meter};
-use crate::report::Sample;
+use crate::measure::{Costs, Latency, Meter, Sample};
 
 /// Called several times a second with the calls so far. The load ends early if it returns false.
 pub(crate) type Observer<'a> = &'a mut dyn FnMut(&LoadOutcome) -> bool;

@@ -8,7 +8,7 @@ use super::outcome::{LoadOutcome, Observer};
 use super::target::Target;
 use super::watchers::Watchers;
 use crate::client::EncodedCall;
-use crate::report::Sample;
+use crate::measure::Sample;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 

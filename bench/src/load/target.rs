@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use pods_api_base::wire::PodView;
 use pods_api_proto::v1alpha1::ListPodsResponse;
 use prost::Message as _;
 use tokio::net::UnixStream;
@@ -11,7 +12,6 @@ use tonic::{Code, Status};
 
 use super::channels::Channels;
 use crate::client::{EncodedCall, Settings};
-use crate::generate::uid_of;
 use crate::measure::{Meter, Usage};
 
 pub(crate) const PODS_API_SOCKET: &str = "/run/pods-api/pods-api.sock";
@@ -90,4 +90,9 @@ pub(crate) fn get_calls(target: &Target) -> anyhow::Result<Vec<EncodedCall>> {
     let pods = pods?;
     ensure!(!pods.is_empty(), "the server has no pods");
     pods.iter().map(|pod| Ok(EncodedCall::get(&uid_of(pod)?))).collect()
+}
+
+/// Returns the UID of an encoded pod.
+pub(crate) fn uid_of(pod: &[u8]) -> anyhow::Result<String> {
+    Ok(PodView::parse(pod).context("decoding a pod")?.uid.into_owned())
 }

@@ -10,7 +10,7 @@ use pods_api_sources::source::manifest::{Origin, decode};
 use super::watchers::Watchers;
 use super::*;
 use crate::client::{DEFAULT_WINDOW_BYTES, EncodedCall, Settings};
-use crate::generate::{self, PodPlan, uid_of};
+use crate::generate::{self, PodPlan};
 use crate::launch::NODE_NAME;
 use crate::servers::{ComparisonServer, ServeOptions};
 

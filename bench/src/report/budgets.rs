@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ratio::ComparedFigure;
 use super::results::{LAST_RELEASE, PODS_API, Run};
-use super::units::{Unit, significant};
+use super::units::{Unit, significant, with_range};
 use crate::measure::Spread;
 
 /// The contents of a budget file.
@@ -190,12 +190,6 @@ impl FigureBudget {
         }
         findings
     }
-}
-
-/// Formats the median, and the range if its ends differ.
-pub(super) fn with_range(spread: &Spread, format: impl Fn(f64) -> String) -> String {
-    let [median, min, max] = [spread.median, spread.min, spread.max].map(format);
-    if min == max { median } else { format!("{median} ({min} to {max})") }
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(crate) use page::page;
 pub(crate) use published::Published;
 pub(crate) use ratio::ComparedFigure;
 pub(crate) use results::{
-    Experiment, Figures, LAST_RELEASE, PODS_API, Plot, PlotAxis, PlotLine, Run, Sample, WorkloadResult,
+    Experiment, Figures, LAST_RELEASE, PODS_API, Plot, PlotAxis, PlotLine, Run, WorkloadResult,
 };
 pub(crate) use tables::summary;
 pub(crate) use units::{Unit, bytes, count};

@@ -2,9 +2,9 @@
 
 use serde::Deserialize;
 
-use super::results::{Sample, ServerResult, WorkloadResult};
+use super::results::{ServerResult, WorkloadResult};
 use super::units::significant;
-use crate::measure::Spread;
+use crate::measure::{Sample, Spread};
 
 /// If all rounds are within this share of their median, the ratio is reliable.
 const TOLERANCE: f64 = 0.15;

@@ -2,10 +2,10 @@
 
 use super::machine::Machine;
 use super::results::{
-    Experiment, Figures, PODS_API, Plot, PlotAxis, PlotLine, Run, Sample, ServerResult, WorkloadResult,
+    Experiment, Figures, PODS_API, Plot, PlotAxis, PlotLine, Run, ServerResult, WorkloadResult,
 };
 use super::units::Unit;
-use crate::measure::LatencySummary;
+use crate::measure::{LatencySummary, Sample};
 
 /// Two servers that took turns, and figures of a node at rest.
 pub(super) fn example() -> Run {

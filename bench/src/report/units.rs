@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::budgets::with_range;
 use crate::measure::Spread;
 
 /// The unit of a figure.
@@ -104,6 +103,12 @@ pub(crate) fn significant(value: f64) -> String {
         0.0 => "0".to_owned(),
         _ => format!("{value:.3}"),
     }
+}
+
+/// Formats the median, and the range if its ends differ.
+pub(super) fn with_range(spread: &Spread, format: impl Fn(f64) -> String) -> String {
+    let [median, min, max] = [spread.median, spread.min, spread.max].map(format);
+    if min == max { median } else { format!("{median} ({min} to {max})") }
 }
 
 #[cfg(test)]

@@ -25,8 +25,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 
 use super::ServedPods;
-use crate::generate::uid_of;
 use crate::launch::NODE_NAME;
+use crate::load::uid_of;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 

@@ -12,8 +12,8 @@ use super::saved_age::{CreatedPod, longest_unsaved};
 use crate::cluster::server::state_directory;
 use crate::cluster::{KUBELET_SOCKET, metrics, pid, pods, target};
 use crate::measure::{Usage, stored_bytes};
+use crate::process::STEP;
 use crate::report::Unit;
-use crate::setup::STEP;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
