@@ -102,7 +102,7 @@ pub(crate) enum CallEvent<'a> {
     End { tag: u64, code: Code, message: &'a str },
 }
 
-/// The client side of one connection, HTTP/2 or the protocol of [`crate::floor`].
+/// The client side of one connection. It speaks HTTP/2, unless an experiment measures another protocol.
 pub(crate) trait Session {
     /// Queues a call. Returns false if the server's limits do not allow it now.
     fn start(&mut self, call: &EncodedCall, tag: u64) -> bool;

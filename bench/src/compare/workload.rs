@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use crate::client::{DEFAULT_WINDOW_BYTES, EncodedCall};
+use crate::floor;
 use crate::launch::RunningServer;
-use crate::load::{self, FanoutPlan, RequestPace, RequestPlan, ServerProtocol, Target};
+use crate::load::{self, FanoutPlan, RequestPace, RequestPlan, Target};
 use crate::measure::Sample;
 
 /// The length of each measurement.
@@ -137,7 +138,7 @@ impl Workload {
             Load::List { has_default_windows } => has_default_windows,
             _ => false,
         };
-        !needs_http2 || server.target.protocol == ServerProtocol::Http2
+        !needs_http2 || server.name != floor::NAME
     }
 
     /// Raises a fixed rate until `tonic` needs a fifth more than its quota of `cpus`. A call costs less at a

@@ -9,7 +9,10 @@
 
 mod session;
 
-pub(crate) use session::FloorSession;
+pub(crate) use session::open_session;
+
+/// The name of the server in results.
+pub(crate) const NAME: &str = "floor";
 
 pub(crate) const REQUEST_BYTES: usize = 68;
 pub(crate) const LENGTHS_BYTES: usize = 8;

@@ -6,11 +6,11 @@ use anyhow::bail;
 use tonic::Code;
 
 use super::{KIND_GET, KIND_LIST, KIND_WATCH, LENGTHS_BYTES, REQUEST_BYTES};
-use crate::client::{CallEvent, EncodedCall, MessageAssembler, PodsMethod, Session};
+use crate::client::{CallEvent, EncodedCall, MessageAssembler, PodsMethod, Session, Settings};
 
 /// One connection. Responses have the order of the requests. After a watch, the connection allows no other
 /// call.
-pub(crate) struct FloorSession {
+struct FloorSession {
     out: Vec<u8>,
     /// The tags of the calls whose responses are not complete, in order.
     waiting: VecDeque<u64>,
@@ -24,8 +24,13 @@ pub(crate) struct FloorSession {
     assembler: MessageAssembler,
 }
 
+/// Starts the protocol of a new connection.
+pub(crate) fn open_session(settings: Settings) -> Box<dyn Session> {
+    Box::new(FloorSession::new(settings.capture_bytes))
+}
+
 impl FloorSession {
-    pub(crate) fn new(capture_bytes: usize) -> Self {
+    fn new(capture_bytes: usize) -> Self {
         Self {
             out: Vec::new(),
             waiting: VecDeque::new(),

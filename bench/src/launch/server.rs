@@ -9,7 +9,8 @@ use anyhow::{Context as _, bail, ensure};
 use pods_api_testnode::stop_child;
 use procfs::process::Process;
 
-use crate::load::{self, PodChanger, ServerProtocol, Target};
+use crate::floor;
+use crate::load::{self, PodChanger, Target};
 use crate::measure::{Memory, ServerCgroups};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,8 +42,10 @@ impl RunningServer {
         let output = File::create(&log)?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let child = command.spawn().with_context(|| format!("starting {name}"))?;
-        let protocol = if name == "floor" { ServerProtocol::Floor } else { ServerProtocol::Http2 };
-        let target = Target { protocol, ..Target::new(socket, child.id()) };
+        let mut target = Target::new(socket, child.id());
+        if name == floor::NAME {
+            target.open_session = floor::open_session;
+        }
         let server = Self { name, target, pod_changer: None, child, log, cgroups };
         server.cgroups.add(server.child.id())?;
         Ok(server)

@@ -9,6 +9,7 @@ use super::pod_changer::PodChanger;
 use super::target::Target;
 use super::watchers::Watchers;
 use crate::client::EncodedCall;
+use crate::generate::sequence_of;
 use crate::measure::{Latency, LatencySummary, Sample};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +53,7 @@ fn wait_for_event(watchers: &mut Watchers, sequence: u64) -> anyhow::Result<Inst
             .checked_duration_since(Instant::now())
             .with_context(|| format!("the watch did not receive change {sequence} within {TIMEOUT:?}"))?;
         watchers.receive(left, &mut |delivery| {
-            if delivery.sequence == Some(sequence) {
+            if sequence_of(delivery.head) == Some(sequence) {
                 received = Some(delivery.at);
             }
         })?;

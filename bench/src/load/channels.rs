@@ -10,9 +10,8 @@ use bytes::Bytes;
 use rustix::event::{PollFd, PollFlags, Timespec, epoll, poll};
 use tonic::Code;
 
-use super::target::{ServerProtocol, Target};
-use crate::client::{CallEvent, ClientConnection, EncodedCall, Session};
-use crate::floor::FloorSession;
+use super::target::Target;
+use crate::client::{CallEvent, EncodedCall, Session};
 
 const READ_BYTES: usize = 256 * 1024;
 /// If a server sends nothing for this time while the client waits for it, it has failed.
@@ -43,10 +42,7 @@ impl Channels {
                 .with_context(|| format!("connecting to {} ({index} are open)", target.socket.display()))?;
             stream.set_nonblocking(true)?;
             epoll::add(&epoll, &stream, epoll::EventData::new_u64(index as u64), epoll::EventFlags::IN)?;
-            let session: Box<dyn Session> = match target.protocol {
-                ServerProtocol::Http2 => Box::new(ClientConnection::new(target.settings)),
-                ServerProtocol::Floor => Box::new(FloorSession::new(target.settings.capture_bytes)),
-            };
+            let session = (target.open_session)(target.settings);
             channels.push(Channel { stream, session, is_full: false });
         }
         Ok(Self {

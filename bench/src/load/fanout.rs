@@ -8,6 +8,7 @@ use anyhow::ensure;
 use super::pod_changer::PodChanger;
 use super::target::Target;
 use super::watchers::Watchers;
+use crate::generate::sequence_of;
 use crate::measure::{Latency, Sample};
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
@@ -105,7 +106,8 @@ fn publish(
         let wake = if staged.is_empty() { deadline } else { due };
         watchers.receive(wake.saturating_duration_since(now), &mut |delivery| {
             // Events of the warm-up can still arrive. They are not counted.
-            if let Some(change) = delivery.sequence.and_then(|sequence| published.get_mut(&sequence)) {
+            if let Some(change) = sequence_of(delivery.head).and_then(|sequence| published.get_mut(&sequence))
+            {
                 change.received += 1;
                 change.last_received = delivery.at;
             }

@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 use tonic::{Code, Status};
 
 use super::channels::Channels;
-use crate::client::{EncodedCall, Settings};
+use crate::client::{ClientConnection, EncodedCall, Session, Settings};
 use crate::measure::{Meter, Usage};
 
 pub(crate) const PODS_API_SOCKET: &str = "/run/pods-api/pods-api.sock";
@@ -20,18 +20,12 @@ pub(crate) const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock
 /// So large that flow control never limits a transfer. One workload measures the default windows.
 const LARGE_WINDOW_BYTES: u32 = 0x4000_0000;
 
-/// The protocol of a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum ServerProtocol {
-    Http2,
-    Floor,
-}
-
 /// A server to load.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) socket: PathBuf,
-    pub(crate) protocol: ServerProtocol,
+    /// Starts the protocol of a new connection.
+    pub(crate) open_session: fn(Settings) -> Box<dyn Session>,
     pub(crate) settings: Settings,
     /// The server's process, whose cost is measured. 0 if it is hidden.
     pub(crate) pid: u32,
@@ -43,7 +37,8 @@ impl Target {
     /// An HTTP/2 server, reached with large flow-control windows.
     pub(crate) fn new(socket: PathBuf, pid: u32) -> Self {
         let settings = Settings { window_bytes: LARGE_WINDOW_BYTES, ..Settings::default() };
-        Self { socket, protocol: ServerProtocol::Http2, settings, pid, ignored_thread: None }
+        let open_session = |settings| Box::new(ClientConnection::new(settings)) as _;
+        Self { socket, open_session, settings, pid, ignored_thread: None }
     }
 
     /// A running server.

@@ -36,10 +36,10 @@ fn start(kind: ComparisonServer) -> Running {
         assert!(Instant::now() < deadline, "{kind:?} does not listen");
         std::thread::sleep(Duration::from_millis(2));
     }
-    let protocol =
-        if kind == ComparisonServer::Floor { ServerProtocol::Floor } else { ServerProtocol::Http2 };
-    let target = Target::new(socket, std::process::id());
-    let target = Target { protocol, settings: Settings::default(), ..target };
+    let mut target = Target { settings: Settings::default(), ..Target::new(socket, std::process::id()) };
+    if kind == ComparisonServer::Floor {
+        target.open_session = crate::floor::open_session;
+    }
     Running { changer, _directory: directory, target }
 }
 
@@ -106,7 +106,9 @@ fn watch_receives_all_pods_and_then_each_change(kind: ComparisonServer, streams:
         let deadline = Instant::now() + TIMEOUT;
         while seen.iter().filter(|seen| **seen == Some(sequence)).count() < 3 * streams {
             assert!(Instant::now() < deadline, "change {sequence} is missing: {seen:?}");
-            watchers.receive(TIMEOUT, &mut |delivery| seen.push(delivery.sequence)).unwrap();
+            watchers
+                .receive(TIMEOUT, &mut |delivery| seen.push(generate::sequence_of(delivery.head)))
+                .unwrap();
         }
     }
     assert_eq!(seen.len(), 5 * 3 * streams, "each watch shows each change once");

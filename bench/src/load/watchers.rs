@@ -10,7 +10,6 @@ use tonic::Code;
 use super::channels::Channels;
 use super::target::Target;
 use crate::client::{CallEvent, EncodedCall};
-use crate::generate::sequence_of;
 
 const ADDED: u8 = 1;
 const INITIAL_SYNC_COMPLETE: u8 = 4;
@@ -43,10 +42,10 @@ pub(crate) struct WatchState {
 
 /// An event after the initial sync.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Delivery {
+pub(crate) struct Delivery<'a> {
     pub(crate) at: Instant,
-    /// The sequence number of the change, if the pod has one.
-    pub(crate) sequence: Option<u64>,
+    /// The start of the encoded event.
+    pub(crate) head: &'a [u8],
 }
 
 impl Watchers {
@@ -105,7 +104,11 @@ impl Watchers {
     }
 
     /// Waits for events at most for the timeout. Passes those after the initial sync to `on`.
-    pub(crate) fn receive(&mut self, timeout: Duration, on: &mut dyn FnMut(Delivery)) -> anyhow::Result<()> {
+    pub(crate) fn receive(
+        &mut self,
+        timeout: Duration,
+        on: &mut dyn FnMut(Delivery<'_>),
+    ) -> anyhow::Result<()> {
         for channel in self.channels.wait(Some(timeout))? {
             let watches = &mut self.watches;
             let opened = self.opened;
@@ -127,7 +130,7 @@ impl Watchers {
                             [0x08, ADDED, ..] if watch.synced_after.is_none() => watch.added += 1,
                             _ => {
                                 watch.changes += 1;
-                                on(Delivery { at, sequence: sequence_of(head) });
+                                on(Delivery { at, head });
                             }
                         }
                     }
