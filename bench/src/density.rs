@@ -5,13 +5,15 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use pods_bench::client::EncodedCall;
+use pods_bench::load::{RequestPace, RequestPlan, get_calls, request, sync_sample};
+use pods_bench::measure::fit_exponent;
+use pods_bench::units::{Unit, bytes, count};
 
-use crate::client::EncodedCall;
 use crate::generate::{PodPlan, parse_node};
 use crate::launch::{ServerProgram, SimulatedNode};
-use crate::load::{self, RequestPace, RequestPlan};
-use crate::measure::fit_exponent;
-use crate::report::{Experiment, Figures, PODS_API, Plot, PlotAxis, PlotLine, Unit, bytes, count};
+use crate::load;
+use crate::report::{Experiment, Figures, PODS_API, Plot, PlotAxis, PlotLine};
 use crate::setup::ExperimentSetup;
 
 /// An exponent varies between rounds, so one round cannot decide its budget.
@@ -120,15 +122,15 @@ fn measure_node(program: &ServerProgram, node: &SimulatedNode, is_quick: bool) -
     let mut server = node.start(program)?;
     micros("start", start.elapsed().as_secs_f64() * 1e6);
 
-    let sync = load::sync_sample(&server.target, 1)?;
+    let sync = sync_sample(&server.target, 1)?;
     micros("initial sync", sync.latency.p50 as f64 / 1e3);
     micros("initial sync, CPU", sync.cpu_micros * sync.operations as f64);
 
     let calls = |calls| {
         let plan = RequestPlan::new(calls, RequestPace::Closed, Duration::from_secs_f64(duration));
-        load::request(&server.target, &plan)?.sample()
+        request(&server.target, &plan)?.sample()
     };
-    let get = calls(load::get_calls(&server.target)?)?;
+    let get = calls(get_calls(&server.target)?)?;
     micros("GetPod", get.latency.p50 as f64 / 1e3);
     micros("GetPod, CPU", get.cpu_micros);
     let list = calls(vec![EncodedCall::list()])?;

@@ -1,4 +1,4 @@
-//! `pods-bench`: measures what servers of `/v1alpha1.Pods` cost.
+//! `pods-experiments`: measures what servers of `/v1alpha1.Pods` cost.
 //!
 //! A module imports only those below it in this list:
 //!
@@ -8,14 +8,14 @@
 //! 3. `launch`: starts pods-api and the comparison servers.
 //! 4. `servers`: the comparison servers, and simulated sources of pods.
 //! 5. `load`: loads a server over sockets, and changes its pods.
-//! 6. `floor`, `client`: the protocols, without I/O.
+//! 6. `floor`: the protocol of a comparison server, without I/O.
 //!
-//! All of them use these: `generate` makes pods, `measure` reads the costs of a process, and `report` stores
-//! and shows results.
+//! All of them use these: `generate` makes pods, `cgroup` limits and measures a server, and `report` stores
+//! and shows results. The client and the basic loads are in [`pods_bench`].
 
 #![forbid(unsafe_code)]
 
-mod client;
+mod cgroup;
 mod cluster;
 mod commands;
 mod compare;
@@ -27,11 +27,9 @@ mod generate;
 mod kernel;
 mod launch;
 mod load;
-mod measure;
 mod namespaces;
 mod neighbour;
 mod peaks;
-mod process;
 mod report;
 mod servers;
 mod setup;

@@ -13,6 +13,8 @@ use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
 use pods_api_proto::podsapi::v1::MetadataEvent;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{WatchPodsEvent, WatchPodsRequest};
+use pods_bench::measure::Usage;
+use pods_bench::units::{Unit, count};
 use prost::Message as _;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -21,11 +23,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Streaming;
 use tonic::transport::Endpoint;
 
+use crate::cgroup::ServerCgroups;
 use crate::cluster::first_sync_of_namespaces;
 use crate::launch::{self, NODE_NAME, RunningServer};
 use crate::load::watch_metadata;
-use crate::measure::{ServerCgroups, Usage};
-use crate::report::{Experiment, Figures, PODS_API, Unit, count};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const PODS: usize = 110;

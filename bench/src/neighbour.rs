@@ -8,14 +8,15 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use pods_bench::client::{EncodedCall, Settings};
+use pods_bench::load::{self, Channels, RequestPace, RequestPlan, Target};
+use pods_bench::measure::{Latency, LatencySummary};
+use pods_bench::text::print;
+use pods_bench::units::Unit;
 
-use crate::client::{EncodedCall, Settings};
 use crate::generate::PodPlan;
 use crate::launch::{self, RunningServer};
-use crate::load::{self, Channels, RequestPace, RequestPlan, Target};
-use crate::measure::{Latency, LatencySummary};
-use crate::report::text::print;
-use crate::report::{Experiment, Figures, PODS_API, Unit};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 use raw::RawClient;
 

@@ -9,14 +9,15 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use pods_bench::process::STEP;
+use pods_bench::units::{Unit, bytes, count};
 use tempfile::TempDir;
 
+use crate::cgroup::ServerCgroups;
 use crate::generate::{self, PodPlan, parse_node};
 use crate::launch::{self, RunningServer};
 use crate::load;
-use crate::measure::ServerCgroups;
-use crate::process::STEP;
-use crate::report::{Experiment, Figures, PODS_API, Unit, bytes, count};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::servers::SimulatedSources;
 use crate::setup::ExperimentSetup;
 

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use pods_bench::process::{STEP, catch_signals};
+use pods_bench::text::progress;
 
 use crate::generate::PodPlan;
 use crate::launch::{self, ServerProgram, SimulatedNode};
-use crate::process::{STEP, catch_signals};
-use crate::report::text::progress;
 
 /// The program to measure, the CPUs to use, and the state of the signal handler.
 pub(crate) struct ExperimentSetup {

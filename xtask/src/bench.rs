@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: runs the experiments of pods-bench, and checks the performance budgets.
+//! `cargo xtask bench`: builds and runs pods-experiments, and checks the performance budgets.
 //!
 //! Results are stored in target/bench/ with a description of the machine. Compare only ratios within one run:
 //! absolute values depend on the machine.
@@ -153,7 +153,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 fn bench() -> Command {
-    in_root(target().join(DIST).join("pods-bench"))
+    in_root(target().join(DIST).join("pods-experiments"))
 }
 
 /// Returns the directory that has the results of all runs.
@@ -169,5 +169,5 @@ fn newest_results(started: SystemTime) -> Result<PathBuf> {
         Some((written, entry.path()))
     });
     let newest = newest.max().filter(|(written, _)| *written >= started);
-    newest.map(|(_, directory)| directory).context("pods-bench stored no result")
+    newest.map(|(_, directory)| directory).context("pods-experiments stored no result")
 }

@@ -255,7 +255,7 @@ impl Demo {
             command("get pods --fields metadata.name,status.podIP -o yaml"),
             command(&format!("lookup {}", self.pod_ip)),
             command("doctor"),
-            bold(format_args!("cargo run --manifest-path {} -- list --rate 50", root().join("bench/Cargo.toml").display())),
+            bold(format_args!("cargo run --manifest-path {} -- list --rate 50", root().join("bench/load-test/Cargo.toml").display())),
             bold(self.manifest().display()),
         );
     }

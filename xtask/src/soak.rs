@@ -1,4 +1,4 @@
-//! `cargo xtask soak`: runs the soak of pods-bench.
+//! `cargo xtask soak`: builds pods-experiments, and runs its soak.
 
 use std::process::ExitCode;
 
@@ -31,7 +31,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let copy = tempfile::tempdir_in(target())?;
     let program = copy.path().join("pods-api");
     std::fs::copy(target().join("debug/pods-api"), &program)?;
-    let mut soak = in_root(target().join("debug/pods-bench"));
+    let mut soak = in_root(target().join("debug/pods-experiments"));
     soak.args(["soak", &format!("--minutes={}", arguments.minutes)]);
     soak.args(arguments.seed.map(|seed| format!("--seed={seed}")));
     soak.args(arguments.without_kubelet_api.then_some("--without-kubelet-api"));

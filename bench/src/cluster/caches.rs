@@ -4,12 +4,13 @@
 
 use pods_api_base::wire::testing::plausible_json;
 use pods_api_testnode::{Component, TestNode};
+use pods_bench::units::Unit;
 use serde_json::json;
 
 use super::go_client::{AT_API_SERVER, GoClient, output};
+use crate::cgroup::ServerCgroups;
 use crate::launch::RunningServer;
-use crate::measure::ServerCgroups;
-use crate::report::{Figures, PODS_API, Unit};
+use crate::report::{Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const LIBRARY: &str = "Go library";

@@ -17,6 +17,9 @@ use pods_api_proto::podsapi::v1::LookupResponse;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use pods_api_proto::v1alpha1::EventType;
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE, TestNode};
+use pods_bench::client::EncodedCall;
+use pods_bench::load::{Channels, Target};
+use pods_bench::units::Unit;
 use prost::Message as _;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
@@ -25,9 +28,8 @@ use serde_json::json;
 
 use super::go_client::GoClient;
 use super::tracer::Tracer;
-use crate::client::EncodedCall;
-use crate::load::{Channels, EventWatch, Target};
-use crate::report::{Figures, PODS_API, Unit};
+use crate::load::EventWatch;
+use crate::report::{Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const EXEC: &str = "from exec to the pod";

@@ -11,14 +11,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use pods_api_testnode::{Component, TestNode};
+use pods_bench::measure::{Cost, Memory, Usage};
+use pods_bench::units::Unit;
 
 use super::caches::caches;
 use super::go_client::GoClient;
 use super::pods;
 use super::single_calls::{SingleCallOptions, SingleCalls};
 use crate::load::Informers;
-use crate::measure::{Cost, Memory, Usage};
-use crate::report::{Experiment, Figures, PODS_API, Unit};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const API_SERVER: &str = "API server";

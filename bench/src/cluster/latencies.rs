@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use pods_api_testnode::TestNode;
+use pods_bench::measure::Latency;
+use pods_bench::units::Unit;
 
 use super::KUBELET_SOCKET;
 use super::go_client::{GoCaller, GoClient};
-use crate::measure::Latency;
-use crate::report::{Figures, PODS_API, Unit};
+use crate::report::{Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 /// The condition with which the exits of the others are compared.

@@ -12,15 +12,17 @@ use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStatus, Pod};
 use pods_api_proto::v1alpha1::EventType;
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE, TestNode};
+use pods_bench::load::Target;
+use pods_bench::measure::Spread;
+use pods_bench::random::Random;
+use pods_bench::units::Unit;
 use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::go_client::{AT_API_SERVER, GoCaller, GoClient};
 use super::server;
-use crate::generate::Random;
-use crate::load::{EventWatch, Target};
-use crate::measure::Spread;
-use crate::report::{Figures, Unit};
+use crate::load::EventWatch;
+use crate::report::Figures;
 use crate::setup::ExperimentSetup;
 
 const PREFIX: &str = "lead-";

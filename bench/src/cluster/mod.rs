@@ -26,11 +26,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, TestNode};
+use pods_bench::load::{self, KUBELET_SOCKET, PODS_API_SOCKET as OUR_SOCKET, Target, Watchers};
+use pods_bench::measure::{Memory, Usage};
+use pods_bench::process::STEP;
+use pods_bench::units::{Unit, bytes};
 
-use crate::load::{self, KUBELET_SOCKET, PODS_API_SOCKET as OUR_SOCKET, Target, Watchers};
-use crate::measure::{Memory, Usage};
-use crate::process::STEP;
-use crate::report::{Experiment, Figures, Unit, bytes};
+use crate::report::{Experiment, Figures};
 use crate::setup::ExperimentSetup;
 pub(crate) use dense::{DenseOptions, dense};
 use go_client::GoClient;

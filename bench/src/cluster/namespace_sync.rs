@@ -12,15 +12,16 @@ use anyhow::{Context as _, ensure};
 use pods_api_proto::podsapi::v1::ObjectKind;
 use pods_api_proto::podsapi::v1::kind_status::State;
 use pods_api_testnode::{Component, NODE_NAME, TestNode, stop_child};
+use pods_bench::units::Unit;
 use serde_json::json;
 use tokio::time::timeout;
 
 use super::go_client::{AT_API_SERVER, build, output};
 use super::{SETTLE, SYNC_TIMEOUT, metrics, pods};
+use crate::cgroup::ServerCgroups;
 use crate::launch::RunningServer;
 use crate::load::watch_kinds;
-use crate::measure::ServerCgroups;
-use crate::report::{Figures, PODS_API, Unit};
+use crate::report::{Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const DIRECTORY: &str = "/run/pods-api/namespaces";

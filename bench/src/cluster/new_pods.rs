@@ -8,12 +8,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pods_api_testnode::{NODE_NAME, TestNode};
+use pods_bench::measure::{Latency, LatencySummary};
+use pods_bench::units::Unit;
 
 use super::go_client::{AT_API_SERVER, build, output};
 use super::metrics;
 use super::namespace_sync::{SOCKET, start_control_plane, start_server};
-use crate::measure::{Latency, LatencySummary};
-use crate::report::{Experiment, Figures, Unit};
+use crate::report::{Experiment, Figures};
 use crate::setup::ExperimentSetup;
 
 /// The number of pods that are created at once.

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use pods_api_testnode::{TEST_IMAGE, TestNode};
+use pods_bench::load::list_pods;
+use pods_bench::process::STEP;
 use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
 use super::latencies::{AT_REST, Latencies, Samples, as_service};
 use super::{KUBELET_SOCKET, OUR_SOCKET, SYNC_TIMEOUT, pods, target};
 use crate::generate::PodPlan;
-use crate::load::list_pods;
-use crate::process::STEP;
 use crate::report::Figures;
 use crate::setup::ExperimentSetup;
 

@@ -3,8 +3,8 @@
 use pods_api_testnode::TestNode;
 
 use super::KUBELET_SOCKET;
+use crate::cgroup::ServerCgroups;
 use crate::launch::RunningServer;
-use crate::measure::ServerCgroups;
 use crate::setup::ExperimentSetup;
 
 /// The argument for a server that does not use the kubelet's Pods API.

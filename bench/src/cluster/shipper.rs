@@ -18,13 +18,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, NODE_NAME, TestNode, stop_child};
+use pods_bench::measure::Usage;
+use pods_bench::units::Unit;
 
 use self::objects::ClusterSize;
 use super::go_client::{AT_API_SERVER, build, output};
 use super::{SETTLE, metrics, pods};
+use crate::cgroup::ServerCgroups;
 use crate::launch::RunningServer;
-use crate::measure::{ServerCgroups, Usage};
-use crate::report::{Experiment, Figures, PODS_API, Unit};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const SOCKET: &str = "/run/pods-api/shipper/pods-api.sock";

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, TestNode};
+use pods_bench::load::list_pods;
+use pods_bench::measure::{Cost, Spread, Usage};
+use pods_bench::units::Unit;
 
 use super::go_client::{AT_API_SERVER, CallCost, GoClient, output};
 use super::{KUBELET_SOCKET, pid, server};
 use crate::launch::RunningServer;
-use crate::load::list_pods;
-use crate::measure::{Cost, Spread, Usage};
-use crate::report::{Figures, PODS_API, Unit};
+use crate::report::{Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const CHANGED_PODS: usize = 10;

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, NODE_NAME, TestNode};
+use pods_bench::measure::{Cost, Spread, Usage};
+use pods_bench::units::Unit;
 
 use super::go_client::{AT_API_SERVER, build, output};
 use super::{SETTLE, pid, pods};
+use crate::cgroup::ServerCgroups;
 use crate::launch::RunningServer;
-use crate::measure::{Cost, ServerCgroups, Spread, Usage};
-use crate::report::{Experiment, Figures, PODS_API, Unit};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const SOCKET: &str = "/run/pods-api/sync/pods-api.sock";

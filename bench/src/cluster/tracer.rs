@@ -6,10 +6,11 @@ use std::time::{Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::TestNode;
+use pods_bench::units::Unit;
 
 use super::OUR_SOCKET;
 use super::go_client::{AT_API_SERVER, GoCaller, GoClient};
-use crate::report::{Figures, Unit};
+use crate::report::Figures;
 
 pub(super) struct Tracer(GoCaller);
 

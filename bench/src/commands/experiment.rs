@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use pods_bench::text::{print, print_json, progress_done};
 
 use super::report::RUN_FILE;
-use crate::report::text::{print, print_json, progress_done};
 use crate::report::{ConditionsClock, Experiment, Machine, Run, summary};
 use crate::setup::ExperimentSetup;
 

@@ -1,15 +1,14 @@
 //! The command line.
 
 mod experiment;
-mod load;
-mod load_report;
-mod node;
 mod report;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{Parser, Subcommand};
+use pods_bench::commands::{TargetOptions, connect};
+use pods_bench::process::raise_descriptor_limit;
 
 use crate::cluster::{
     ClusterOptions, DenseOptions, InformerOptions, NewPodOptions, ShipperOptions, SocketOptions, cluster,
@@ -23,14 +22,14 @@ use crate::kernel::{kernel, lookups};
 use crate::namespaces::{NamespaceOptions, namespaces};
 use crate::neighbour::{neighbour, run_greedy_caller};
 use crate::peaks::{PeakOptions, peaks};
-use crate::process::raise_descriptor_limit;
 use crate::servers::{self, ServeOptions};
 use crate::soak::{SoakOptions, soak};
 use experiment::ExperimentCommand;
 
-/// Loads a running server of the Kubelet Pods API, and measures it.
+/// Experiments for the development of pods-api. They start their own servers; do not run them on a node in
+/// use.
 #[derive(Debug, Parser)]
-#[command(name = "pods-bench", version)]
+#[command(name = "pods-experiments", version, term_width = 120)]
 struct CommandLine {
     #[command(subcommand)]
     command: Command,
@@ -38,22 +37,6 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Compare pods-api with the kubelet of this node, with a few calls a second for 20 seconds.
-    Node(node::NodeOptions),
-    /// Load a running server with GetPod.
-    Get(load::RequestOptions),
-    /// Load a running server with ListPods.
-    List(load::RequestOptions),
-    /// Open many watches at once, and measure their initial sync.
-    Sync(load::SyncOptions),
-    /// Open connections one after the other, with one GetPod on each.
-    Connect(load::TargetOptions),
-    #[command(flatten)]
-    Development(DevelopmentCommand),
-}
-
-#[derive(Debug, Subcommand)]
-enum DevelopmentCommand {
     /// Compare pods-api with other servers.
     Compare(ExperimentCommand<CompareOptions>),
     /// Measure how costs grow with the number and the size of the pods.
@@ -98,40 +81,15 @@ enum DevelopmentCommand {
     /// Be the greedy caller of `neighbour`.
     #[command(hide = true)]
     Greedy { socket: PathBuf },
-}
-
-/// Parses the command line. The help lists the commands for development in a section of their own.
-fn parse() -> Command {
-    let mut program = CommandLine::command();
-    let mut section = "For the development of pods-api. Experiments start their own servers; do not run them on a node in use:\n".to_owned();
-    for command in DevelopmentCommand::augment_subcommands(clap::Command::default()).get_subcommands() {
-        if let Some(about) = command.get_about().filter(|_| !command.is_hide_set()) {
-            section += &format!("  {:<10} {about}\n", command.get_name());
-        }
-        program = program.mut_subcommand(command.get_name(), |command| command.hide(true));
-    }
-    CommandLine::from_arg_matches(&program.after_help(section).term_width(120).get_matches())
-        .unwrap_or_else(|error| error.exit())
-        .command
-}
-
-pub(crate) fn run() -> anyhow::Result<ExitCode> {
-    let command = parse();
-    raise_descriptor_limit()?;
-    match command {
-        Command::Node(options) => node::node(&options)?,
-        Command::Get(options) => load::get(&options)?,
-        Command::List(options) => load::list(&options)?,
-        Command::Sync(options) => load::sync(&options)?,
-        Command::Connect(options) => load::connect(&options)?,
-        Command::Development(command) => return develop(command),
-    }
-    Ok(ExitCode::SUCCESS)
+    /// Be the caller of `kernel` that opens many connections.
+    #[command(hide = true)]
+    Connect(TargetOptions),
 }
 
 /// The exit code is 1 if a report shows a regression.
-fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
-    use DevelopmentCommand as Command;
+pub(crate) fn run() -> anyhow::Result<ExitCode> {
+    let CommandLine { command } = CommandLine::parse();
+    raise_descriptor_limit()?;
     match command {
         Command::Compare(command) => command.execute(compare)?,
         Command::Density(command) => command.execute(density)?,
@@ -154,6 +112,7 @@ fn develop(command: DevelopmentCommand) -> anyhow::Result<ExitCode> {
         Command::Report(options) => return report::report(&options),
         Command::Serve(options) => servers::run(&options)?,
         Command::Greedy { socket } => run_greedy_caller(&socket)?,
+        Command::Connect(options) => connect(&options)?,
     }
     Ok(ExitCode::SUCCESS)
 }

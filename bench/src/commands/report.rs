@@ -1,12 +1,12 @@
-//! `pods-bench report`: shows stored results, and compares them with budgets and older results.
+//! `pods-experiments report`: shows stored results, and compares them with budgets and older results.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use pods_bench::text::print;
 
-use crate::report::text::print;
 use crate::report::{self, BudgetOutcome, Budgets, Published, Run};
 
 pub(super) const RUN_FILE: &str = "run.json";

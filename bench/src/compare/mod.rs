@@ -10,13 +10,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use pods_bench::load;
+use pods_bench::units::{Unit, bytes};
 
 use crate::generate::PodPlan;
 use crate::launch::{COMPARISON_SERVERS, ON_POLLED_RING, RunningServer, ServerProgram, SimulatedNode};
-use crate::load;
-use crate::report::{
-    ComparedFigure, Experiment, Figures, LAST_RELEASE, PODS_API, Unit, WorkloadResult, bytes,
-};
+use crate::report::{ComparedFigure, Experiment, Figures, LAST_RELEASE, PODS_API, WorkloadResult};
 use crate::setup::ExperimentSetup;
 pub(crate) use workload::ALL;
 use workload::{Scale, UNDER_QUOTA, Workload};

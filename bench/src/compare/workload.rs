@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use crate::client::{DEFAULT_WINDOW_BYTES, EncodedCall};
+use pods_bench::client::{DEFAULT_WINDOW_BYTES, EncodedCall};
+use pods_bench::load::{RequestPace, RequestPlan, Target, get_calls, request, sync_sample};
+use pods_bench::measure::Sample;
+
 use crate::floor;
 use crate::launch::RunningServer;
-use crate::load::{self, FanoutPlan, RequestPace, RequestPlan, Target};
-use crate::measure::Sample;
+use crate::load::{self, FanoutPlan};
 
 /// The length of each measurement.
 #[derive(Clone, Copy, Debug)]
@@ -161,15 +163,15 @@ impl Workload {
     pub(super) fn run(&self, server: &mut RunningServer, scale: Scale) -> anyhow::Result<Sample> {
         let request = |target: &Target, calls, connections, streams, pace| {
             let plan = RequestPlan::new(calls, pace, Duration::from_secs_f64(scale.seconds));
-            load::request(target, &RequestPlan { connections, streams, ..plan })?.sample()
+            request(target, &RequestPlan { connections, streams, ..plan })?.sample()
         };
         match self.load {
             Load::Get { connections, streams } => {
-                let calls = load::get_calls(&server.target)?;
+                let calls = get_calls(&server.target)?;
                 request(&server.target, calls, connections, streams, RequestPace::Closed)
             }
             Load::GetAtRate { rate } => {
-                let calls = load::get_calls(&server.target)?;
+                let calls = get_calls(&server.target)?;
                 request(&server.target, calls, 8, 8, RequestPace::Open { rate, is_poisson: true })
             }
             Load::List { has_default_windows } => {
@@ -185,7 +187,7 @@ impl Workload {
                 let (sample, _) = load::list_after_event(target, changer, scale.lists)?;
                 Ok(without_reading(sample, scale.lists, reading))
             }
-            Load::InitialSync => load::sync_sample(&server.target, scale.watches),
+            Load::InitialSync => sync_sample(&server.target, scale.watches),
             Load::FanOut { connections, streams } => {
                 let has_few_watches = connections * streams <= FEW_WATCHES;
                 let (more, faster) = if has_few_watches { (4, 2.0) } else { (1, 1.0) };

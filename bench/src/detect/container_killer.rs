@@ -5,15 +5,16 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use pods_bench::load::Target;
+use pods_bench::random::Random;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::node::{ContainerOptions, IMAGE, Node, SandboxOptions};
 use super::reports::{Report, Reports, read_event};
-use crate::generate::Random;
+use crate::cgroup::ServerCgroups;
 use crate::launch::{self, NODE_NAME, RunningServer};
-use crate::load::{EventWatch, Target};
-use crate::measure::ServerCgroups;
+use crate::load::EventWatch;
 
 /// The number of pods. Each has one container at a time.
 const PODS: usize = 10;

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use pods_api_proto::podsapi::v1::lookup_request::Key;
+use pods_bench::client::EncodedCall;
+use pods_bench::load::{Channels, Target};
+use pods_bench::measure::Usage;
+use pods_bench::units::Unit;
 
 use super::container_killer::ContainerKiller;
 use super::node::Node;
-use crate::client::EncodedCall;
 use crate::launch::PodCgroups;
-use crate::load::{Channels, Target};
-use crate::measure::Usage;
-use crate::report::{Figures, Unit};
+use crate::report::Figures;
 use crate::setup::ExperimentSetup;
 
 const KILLS: u32 = 10;

@@ -22,8 +22,9 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use anyhow::bail;
+use pods_bench::units::Unit;
 
-use crate::report::{Experiment, Figures, Plot, PlotAxis, PlotLine, Unit};
+use crate::report::{Experiment, Figures, Plot, PlotAxis, PlotLine};
 use crate::setup::ExperimentSetup;
 use container_killer::ContainerKiller;
 use node::Node;

@@ -6,8 +6,7 @@ use std::time::Instant;
 use anyhow::{bail, ensure};
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::v1alpha1::EventType;
-
-use crate::measure::{Latency, LatencySummary};
+use pods_bench::measure::{Latency, LatencySummary};
 
 /// What an event reports about a container.
 #[derive(Clone, Debug)]

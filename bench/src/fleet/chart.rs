@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Image, TEST_IMAGE, TestNode, shared_libraries};
+use pods_bench::measure::{Latency, Memory};
+use pods_bench::units::Unit;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::cluster::{compare_latencies, pod_cgroup, saturate};
 use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
-use crate::measure::{Latency, Memory};
-use crate::report::{Experiment, Figures, PODS_API, Unit};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/pods-api");

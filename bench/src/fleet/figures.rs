@@ -2,7 +2,9 @@
 
 use std::ops::{Add, Mul, Sub};
 
-use crate::report::{Figures, Unit};
+use pods_bench::units::Unit;
+
+use crate::report::Figures;
 
 /// The shortest time after which pods-api repeats an access review.
 const REVIEW_INTERVAL_SECONDS: f64 = 240.0;

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use tempfile::TempDir;
 
 use super::control_plane::{DAEMON_PODS, FleetNode};
+use crate::cgroup::ServerCgroups;
 use crate::launch::{self, RunningServer};
 use crate::load::TlsEndpoint;
-use crate::measure::ServerCgroups;
 use crate::report::PODS_API;
 use crate::setup::ExperimentSetup;
 

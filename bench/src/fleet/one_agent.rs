@@ -8,14 +8,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::stop_child;
+use pods_bench::measure::{Latency, Spread, Usage};
+use pods_bench::units::Unit;
 
 use super::control_plane::{ControlPlane, DAEMON_PODS, FleetNode};
 use super::distant;
 use super::node_server::NodeServer;
 use crate::launch;
 use crate::load::{ClientKind, TlsEndpoint};
-use crate::measure::{Latency, Spread, Usage};
-use crate::report::{Experiment, Figures, PODS_API, Unit};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
 /// The informer that the tests of pods-api use.

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use pods_bench::measure::{Usage, written_bytes};
 use serde_json::json;
 
 use super::agents::Agents;
@@ -12,7 +13,6 @@ use super::control_plane::{ControlPlane, DAEMON_PODS, FleetNode};
 use super::figures::{self, ApiServerLoad, FleetRound};
 use super::node_server::NodeServer;
 use crate::load::ClientKind;
-use crate::measure::{Usage, written_bytes};
 use crate::report::Experiment;
 use crate::setup::ExperimentSetup;
 

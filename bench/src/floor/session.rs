@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use anyhow::bail;
+use pods_bench::client::{CallEvent, EncodedCall, MessageAssembler, PodsMethod, Session, Settings};
 use tonic::Code;
 
 use super::{KIND_GET, KIND_LIST, KIND_WATCH, LENGTHS_BYTES, REQUEST_BYTES};
-use crate::client::{CallEvent, EncodedCall, MessageAssembler, PodsMethod, Session, Settings};
 
 /// One connection. Responses have the order of the requests. After a watch, the connection allows no other
 /// call.

@@ -1,7 +1,6 @@
 //! Generates realistic pods, as protobuf and as static pod manifests. The same plan always gives the same
 //! pods.
 
-mod random;
 mod template;
 
 use bytes::Bytes;
@@ -10,7 +9,6 @@ use pods_api_proto::k8s::io::api::core::v1;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-pub(crate) use random::Random;
 use template::{SEQUENCE_ANNOTATION, SEQUENCE_DIGITS};
 pub(crate) use template::{Template, sequence_of};
 
@@ -109,8 +107,9 @@ pub(crate) fn variables(count: usize) -> impl Iterator<Item = Value> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use pods_bench::load::uid_of;
+
     use super::*;
-    use crate::load::uid_of;
 
     #[test]
     fn pods_have_the_planned_size_and_unique_uids() {

@@ -6,12 +6,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
+use pods_bench::measure::{Memory, Usage};
+use pods_bench::units::Unit;
 
 use super::ROUNDS;
 use super::sandbox::{PodProcess, SandboxCgroup};
 use crate::launch::RunningServer;
-use crate::measure::{Memory, Usage};
-use crate::report::{Figures, Unit};
+use crate::report::Figures;
 use crate::setup::ExperimentSetup;
 
 const LINES: usize = 1_000_000;

@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use pods_bench::measure::Usage;
+use pods_bench::units::Unit;
 
 use super::ROUNDS;
 use super::sandbox::SandboxCgroup;
 use crate::launch::RunningServer;
 use crate::load::{WatchUntil, watch_containers};
-use crate::measure::Usage;
-use crate::report::{Figures, Unit};
+use crate::report::Figures;
 use crate::setup::ExperimentSetup;
 
 /// The time in which the server drops its containers after a watch.

@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::cgroups;
+use pods_bench::client::EncodedCall;
+use pods_bench::load::{self, RequestPace, RequestPlan};
+use pods_bench::measure::Usage;
+use pods_bench::units::Unit;
 
 use super::{EBPF, ROUNDS};
-use crate::client::EncodedCall;
 use crate::generate::PodPlan;
 use crate::launch::{PodCgroups, RunningServer, ServerProgram, SimulatedNode};
-use crate::load::{self, RequestPace, RequestPlan};
-use crate::measure::Usage;
-use crate::report::{Figures, Unit};
+use crate::report::Figures;
 use crate::setup::ExperimentSetup;
 
 const PIPE_BYTES: usize = 1 << 20;

@@ -6,16 +6,18 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use pods_api_proto::podsapi::v1::lookup_request::Key;
+use pods_bench::client::EncodedCall;
+use pods_bench::load::{self, Channels, uid_of};
+use pods_bench::measure::Usage;
+use pods_bench::units::Unit;
 use serde_json::Value;
 
 use super::EBPF;
 use super::sandbox::SandboxCgroup;
-use crate::client::EncodedCall;
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
-use crate::load::{self, ApiConnection, Channels, uid_of};
-use crate::measure::Usage;
-use crate::report::{Experiment, Figures, Unit};
+use crate::load::ApiConnection;
+use crate::report::{Experiment, Figures};
 use crate::setup::ExperimentSetup;
 
 /// The number of pods of each node, and its row.

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use pods_api_testnode::cgroups;
+use pods_bench::client::EncodedCall;
+use pods_bench::load::{self, RequestPace, RequestPlan};
+use pods_bench::units::Unit;
 use tonic::Code;
 
 use super::sandbox::SandboxCgroup;
-use crate::client::EncodedCall;
 use crate::launch::RunningServer;
-use crate::load::{self, RequestPace, RequestPlan};
-use crate::report::{Figures, Unit};
+use crate::report::Figures;
 
 const PER_SECOND: f64 = 1_000.0;
 const OF_HOST: &str = "by cgroup of the host";

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::cgroups;
+use pods_bench::load::{self, uid_of};
+use pods_bench::measure::{Sample, Usage};
+use pods_bench::units::Unit;
 
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
-use crate::load;
-use crate::load::uid_of;
-use crate::measure::{Sample, Usage};
-use crate::report::{Experiment, Figures, Unit};
+use crate::report::{Experiment, Figures};
 use crate::setup::ExperimentSetup;
 pub(crate) use http_lookups::lookups;
 use lookups::look_up;
@@ -87,12 +87,12 @@ pub(crate) fn kernel(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     Ok(experiment)
 }
 
-/// Runs `pods-bench connect` as a separate process, so that it can be in a cgroup.
+/// Runs the command `connect` as a separate process, so that it can be in a cgroup.
 fn connect(server: &RunningServer, cgroup: Option<&SandboxCgroup>) -> anyhow::Result<Sample> {
     let mut client = command_in(cgroup, &std::env::current_exe()?);
     let output = client.args(["connect", "--json", "--socket"]).arg(&server.target.socket).output()?;
     let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "pods-bench connect failed: {}", error.trim());
+    ensure!(output.status.success(), "the command connect failed: {}", error.trim());
     serde_json::from_slice(&output.stdout).context("decoding the client's result")
 }
 

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use pods_api_testnode::stop_child;
+use pods_bench::load::{self, Target};
+use pods_bench::measure::Memory;
 use procfs::process::Process;
 
+use crate::cgroup::ServerCgroups;
 use crate::floor;
-use crate::load::{self, PodChanger, Target};
-use crate::measure::{Memory, ServerCgroups};
+use crate::load::PodChanger;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

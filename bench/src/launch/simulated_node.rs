@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::server::RunningServer;
+use crate::cgroup::ServerCgroups;
 use crate::generate::{self, PodPlan};
 use crate::launch;
 use crate::load::PodChanger;
-use crate::measure::ServerCgroups;
 
-/// The servers that [`crate::servers`] describes. `pods-bench serve NAME` runs them.
+/// The servers that [`crate::servers`] describes. `pods-experiments serve NAME` runs them.
 pub(crate) const COMPARISON_SERVERS: [&str; 3] = ["floor", "tonic", "tokio-uring"];
 
 /// The name of a pods-api whose workers sleep as they do before Linux 6.15.

@@ -3,14 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use pods_bench::client::EncodedCall;
+use pods_bench::load::{Channels, Target, Watchers};
+use pods_bench::measure::{Latency, LatencySummary, Sample};
 
-use super::channels::Channels;
 use super::pod_changer::PodChanger;
-use super::target::Target;
-use super::watchers::Watchers;
-use crate::client::EncodedCall;
 use crate::generate::sequence_of;
-use crate::measure::{Latency, LatencySummary, Sample};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -7,9 +7,8 @@ use anyhow::Context as _;
 use pods_api_proto::podsapi::v1::WatchContainersRequest;
 use pods_api_proto::podsapi::v1::container_event::Type;
 use pods_api_proto::podsapi::v1::containers_client::ContainersClient;
+use pods_bench::load::Target;
 use tonic::transport::Endpoint;
-
-use super::Target;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -9,11 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::v1alpha1::{EventType, WatchPodsEvent};
+use pods_bench::client::{CallEvent, EncodedCall};
+use pods_bench::load::{Channels, Target};
 use prost::Message as _;
-
-use super::channels::Channels;
-use super::target::Target;
-use crate::client::{CallEvent, EncodedCall};
 
 /// How many bytes of each event the thread can decode. The pods of the experiments are smaller.
 const CAPTURE_BYTES: usize = 64 * 1024;

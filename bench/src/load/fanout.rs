@@ -4,12 +4,11 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use pods_bench::load::{Target, Watchers};
+use pods_bench::measure::{Latency, Sample};
 
 use super::pod_changer::PodChanger;
-use super::target::Target;
-use super::watchers::Watchers;
 use crate::generate::sequence_of;
-use crate::measure::{Latency, Sample};
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time to wait for events after the last change.

@@ -6,11 +6,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use pods_bench::client::EncodedCall;
+use pods_bench::load::{LoadOutcome, Target, initial_sync};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-
-use super::{LoadOutcome, Target, initial_sync};
-use crate::client::EncodedCall;
 
 /// Four masks that select most of a pod and four that select little.
 const MASKS: [&str; 8] = [

@@ -6,10 +6,13 @@ use ::tonic::Code;
 use bytes::Bytes;
 use pods_api_base::wire::PodEdit;
 use pods_api_sources::source::manifest::{Origin, decode};
+use pods_bench::client::{DEFAULT_WINDOW_BYTES, EncodedCall, Settings};
+use pods_bench::load::{
+    LoadOutcome, RequestPace, RequestPlan, SingleCaller, Target, Watchers, get_calls, list_pods, request,
+    sync_sample, uid_of,
+};
 
-use super::watchers::Watchers;
 use super::*;
-use crate::client::{DEFAULT_WINDOW_BYTES, EncodedCall, Settings};
 use crate::generate::{self, PodPlan};
 use crate::launch::NODE_NAME;
 use crate::servers::{ComparisonServer, ServeOptions};

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use pods_api_base::net::http2::ErrorCode;
 use pods_api_base::net::http2::frame::{self, FrameHeader, FrameKind, flag};
-
-use crate::client::{DEFAULT_WINDOW_BYTES, read_u32};
+use pods_bench::client::{DEFAULT_WINDOW_BYTES, read_u32};
 
 /// A server that takes longer has failed.
 const TIMEOUT: Duration = Duration::from_secs(20);

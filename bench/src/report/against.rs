@@ -1,9 +1,10 @@
 //! Compares a run with an older one. It compares ratios, because times depend on the machine and the day.
 
+use pods_bench::text::TextTable;
+use pods_bench::units::significant;
+
 use super::ratio::{ComparedFigure, Ratio};
 use super::results::Run;
-use super::text::TextTable;
-use super::units::significant;
 
 /// Smaller changes than this share are neither better nor worse.
 const NOTABLE: f64 = 0.1;

@@ -5,12 +5,12 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::Context as _;
+use pods_bench::measure::Spread;
+use pods_bench::units::{Unit, significant, with_range};
 use serde::{Deserialize, Serialize};
 
 use super::ratio::ComparedFigure;
 use super::results::{LAST_RELEASE, PODS_API, Run};
-use super::units::{Unit, significant, with_range};
-use crate::measure::Spread;
 
 /// The contents of a budget file.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]

@@ -9,12 +9,12 @@
 //! different runs, and each block should name its own in a footnote.
 
 use anyhow::{Context as _, ensure};
+use pods_bench::units::Unit;
 
 use super::footnotes;
 use super::published::{Published, fill, is_measured};
 use super::ratio::ComparedFigure;
 use super::results::{Experiment, Run};
-use super::units::Unit;
 
 const BEGIN: &str = "<!-- bench ";
 const END: &str = "<!-- end -->";

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use pods_api_testnode::programs::VERSION;
+use pods_bench::units::bytes;
 use procfs::{CpuInfo, Current as _, CurrentSI as _, KernelStats, LoadAverage, Meminfo};
 use serde::{Deserialize, Serialize};
-
-use super::units::bytes;
 
 /// The hardware and the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -13,8 +13,6 @@ mod results;
 mod tables;
 #[cfg(test)]
 mod testing;
-pub(crate) mod text;
-mod units;
 
 pub(crate) use against::compare_runs;
 pub(crate) use budgets::{BudgetOutcome, Budgets};
@@ -27,4 +25,3 @@ pub(crate) use results::{
     Experiment, Figures, LAST_RELEASE, PODS_API, Plot, PlotAxis, PlotLine, Run, WorkloadResult,
 };
 pub(crate) use tables::summary;
-pub(crate) use units::{Unit, bytes, count};

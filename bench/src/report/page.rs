@@ -3,13 +3,13 @@
 
 use minijinja::Environment;
 use minijinja::value::Serde;
+use pods_bench::text::TextTable;
+use pods_bench::units::Unit;
 use serde::Serialize;
 
 use super::budgets::Finding;
 use super::plot::{Bar, DrawnPlot, bars};
 use super::results::{Experiment, Plot, PlotAxis, PlotLine, Run, WorkloadResult};
-use super::text::TextTable;
-use super::units::Unit;
 
 #[derive(Serialize)]
 struct Page<'a> {

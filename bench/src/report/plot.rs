@@ -1,9 +1,9 @@
 //! The coordinates of plots. The template `page.html` draws them.
 
+use pods_bench::units::{Unit, micros, significant};
 use serde::Serialize;
 
 use super::results::{Plot, PlotAxis, PlotLine, WorkloadResult};
-use super::units::{Unit, micros, significant};
 
 /// The size of the area between the axes, in units of the SVG.
 const WIDTH: f64 = 500.0;
@@ -92,7 +92,7 @@ pub(super) fn bars(workload: &WorkloadResult) -> Vec<Bar> {
     let costs: Vec<_> = cost.filter_map(|(result, spread)| Some((&result.server, spread?))).collect();
     let longest = costs.iter().map(|(_, spread)| spread.max).fold(f64::MIN_POSITIVE, f64::max);
     let percent = |value: f64| (value / longest * 1e3).round().max(0.0) / 10.0;
-    let bar = |(server, spread): (&String, crate::measure::Spread)| Bar {
+    let bar = |(server, spread): (&String, pods_bench::measure::Spread)| Bar {
         label: server.clone(),
         value: micros(spread.median),
         length: percent(spread.median),

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use minijinja::Environment;
 use minijinja::value::Serde;
+use pods_bench::measure::Spread;
+use pods_bench::units::Unit;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::ratio::ComparedFigure;
 use super::results::{Experiment, PODS_API, Run, WorkloadResult};
-use super::units::Unit;
-use crate::measure::Spread;
 
 /// Begins the name of a run in a text without figures. The experiments follow, as in
 /// `{run of compare, chart}`.

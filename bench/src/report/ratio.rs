@@ -1,10 +1,10 @@
 //! Ratios between servers that took turns, and how reliable they are on a machine with other load.
 
+use pods_bench::measure::{Sample, Spread};
+use pods_bench::units::significant;
 use serde::Deserialize;
 
 use super::results::{ServerResult, WorkloadResult};
-use super::units::significant;
-use crate::measure::{Sample, Spread};
 
 /// If all rounds are within this share of their median, the ratio is reliable.
 const TOLERANCE: f64 = 0.15;

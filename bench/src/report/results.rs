@@ -6,11 +6,11 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use pods_bench::measure::{LatencySummary, Sample, Spread};
+use pods_bench::units::Unit;
 use serde::{Deserialize, Serialize};
 
 use super::machine::{Conditions, Machine};
-use super::units::Unit;
-use crate::measure::{LatencySummary, Sample, Spread};
 
 /// Increase this with each change after which older files cannot be read.
 const FORMAT: u32 = 2;

@@ -1,10 +1,11 @@
 //! The results as tables of text, for the terminal, the page and documents.
 
+use pods_bench::measure::{Sample, Spread};
+use pods_bench::text::TextTable;
+use pods_bench::units::{Unit, count, micros, significant, with_range};
+
 use super::ratio::ComparedFigure;
 use super::results::{Experiment, Figures, Run, ServerResult, WorkloadResult};
-use super::text::TextTable;
-use super::units::{Unit, count, micros, significant, with_range};
-use crate::measure::{Sample, Spread};
 
 /// Returns all tables of a run as text.
 pub(crate) fn summary(run: &Run) -> String {

@@ -1,11 +1,12 @@
 //! An example for the tests of this module.
 
+use pods_bench::measure::{LatencySummary, Sample};
+use pods_bench::units::Unit;
+
 use super::machine::Machine;
 use super::results::{
     Experiment, Figures, PODS_API, Plot, PlotAxis, PlotLine, Run, ServerResult, WorkloadResult,
 };
-use super::units::Unit;
-use crate::measure::{LatencySummary, Sample};
 
 /// Two servers that took turns, and figures of a node at rest.
 pub(super) fn example() -> Run {

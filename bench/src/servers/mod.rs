@@ -33,7 +33,7 @@ pub(crate) enum ComparisonServer {
     TokioUring,
 }
 
-/// Options of `pods-bench serve`.
+/// Options of `pods-experiments serve`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ServeOptions {
     /// Which server to run.

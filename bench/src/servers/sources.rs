@@ -18,6 +18,7 @@ use hyper::body::Frame;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use pods_bench::load::uid_of;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -26,7 +27,6 @@ use tokio::sync::Notify;
 
 use super::ServedPods;
 use crate::launch::NODE_NAME;
-use crate::load::uid_of;
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE, TestNode};
+use pods_bench::random::Random;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -14,7 +15,6 @@ use tokio::time::{sleep, timeout};
 
 use super::clients::ExpectedMetadata;
 use super::pods::{PodState, PodStates};
-use crate::generate::Random;
 use crate::load::{API_SERVER, ApiConnection, ClientKind, TlsEndpoint};
 
 /// The pods that are never deleted. They are moved agents, with these service accounts and views.

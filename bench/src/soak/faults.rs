@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use pods_api_testnode::{Component, TestNode};
+use pods_bench::random::Random;
 use rustix::process::{Signal, kill_process};
 
 use super::api_faults::{ApiFaults, SILENCE_TIMEOUT};
 use super::server::SoakServer;
-use crate::generate::Random;
 
 /// Faults begin in this order, and end in the opposite one. The kubelet does not start without the runtime.
 const COMPONENTS: [Component; 3] = [Component::ApiServer, Component::Kubelet, Component::Containerd];

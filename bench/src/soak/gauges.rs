@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use aya::maps::{HashMap, Map, MapData};
+use pods_bench::units::Unit;
 
 use super::server::SoakServer;
-use crate::report::Unit;
 
 const ADMIN: &str = "127.0.0.1:9477";
 const PINNED_MAP: &str = "sys/fs/bpf/pods-api/pods_cgroups";

@@ -44,10 +44,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, Options, TestNode};
+use pods_bench::text::{print, progress, progress_done};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::runtime::Runtime;
 
-use crate::report::text::{print, progress, progress_done};
 use crate::setup::ExperimentSetup;
 use api_faults::ApiFaults;
 use churn::Churn;

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::{TestNode, slow_tools};
 
-use crate::measure::Cgroup;
+use crate::cgroup::Cgroup;
 
 /// The file with the offset of the servers' clock.
 const OFFSET: &str = "/etc/kubernetes/clock-offset";

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use pods_bench::text::TextTable;
+use pods_bench::units::count;
+
 use super::faults::Fault;
 use super::gauges::{GAUGES, Gauges};
-use crate::report::count;
-use crate::report::text::TextTable;
 
 /// By how much memory and descriptors may grow in the second half.
 const MAX_GROWTH: f64 = 0.1;

@@ -71,7 +71,12 @@ impl Platform {
         if profile == DIST {
             // pods-bench turns on the feature `testing`, which the server would get in the same command. With
             // both packages, the other dependencies keep their features, and are not compiled again.
-            run(self.build_command(profile).0.args(["--package=pods-bench", "--bin=pods-bench"]))?;
+            run(self.build_command(profile).0.args([
+                "--package=pods-experiments",
+                "--bin=pods-experiments",
+                "--package=pods-bench",
+                "--bin=pods-bench",
+            ]))?;
         }
         Ok(directory.join(profile).join("pods-api"))
     }

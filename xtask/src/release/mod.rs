@@ -186,7 +186,7 @@ impl Step {
             Self::Newcomer => newcomer::run()?,
             Self::Builds => test::run_ignored("test(/^(checkout|cluster::printed)::/)")?,
             Self::Dockerfile => dockerfile::run()?,
-            Self::Bench => test::run_ignored("package(pods-bench) & test(kubernetes_node)")?,
+            Self::Bench => test::run_ignored("package(pods-experiments) & test(kubernetes_node)")?,
             Self::Libraries => libraries::run()?,
             Self::Arm64 => vm::run_on_arm64(package.files()?.find("arm64.deb").ok())?,
             Self::Fuzz => fuzz::run(&[], fuzz::SECONDS)?,

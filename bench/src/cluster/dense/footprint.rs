@@ -5,6 +5,9 @@ use std::time::Duration;
 use anyhow::ensure;
 use pods_api_base::wire::PodView;
 use pods_api_testnode::Component;
+use pods_bench::load::list_pods;
+use pods_bench::measure::{Cost, Memory, Usage};
+use pods_bench::units::{Unit, bytes};
 
 use super::DenseNode;
 use super::runtime_calls::{self, RuntimeCalls};
@@ -12,9 +15,7 @@ use crate::cluster::latencies::{AT_REST, Latencies, Samples};
 use crate::cluster::{KUBELET_SOCKET, SETTLE, pid, pods, server, target};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
-use crate::load::list_pods;
-use crate::measure::{Cost, Memory, Usage};
-use crate::report::{Figures, PODS_API, Unit, bytes};
+use crate::report::{Figures, PODS_API};
 
 const LABEL: &str = "bench";
 

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::Component;
+use pods_bench::measure::{Usage, stored_bytes};
+use pods_bench::process::STEP;
+use pods_bench::units::Unit;
 
 use super::DenseNode;
 use super::saved_age::{CreatedPod, longest_unsaved};
 use crate::cluster::server::state_directory;
 use crate::cluster::{KUBELET_SOCKET, metrics, pid, pods, target};
-use crate::measure::{Usage, stored_bytes};
-use crate::process::STEP;
-use crate::report::Unit;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 

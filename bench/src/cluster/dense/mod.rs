@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use pods_api_testnode::TestNode;
+use pods_bench::units::Unit;
 
 use super::go_client::GoClient;
 use super::single_calls::{SingleCallOptions, SingleCalls};
@@ -22,7 +23,7 @@ use super::{pods, server};
 use crate::generate::PodPlan;
 use crate::launch::RunningServer;
 use crate::load::{WatchUntil, watch_containers};
-use crate::report::{Experiment, Figures, PODS_API, Unit};
+use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 use jobs::JobCosts;
 

@@ -12,13 +12,14 @@ use anyhow::{Context as _, ensure};
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::v1alpha1::EventType;
 use pods_api_testnode::Component;
+use pods_bench::measure::Usage;
+use pods_bench::units::Unit;
 use serde_json::{Value, json};
 
 use super::{CHANGE_TIMEOUT, DenseNode};
 use crate::cluster::{KUBELET_SOCKET, pods, server, target};
 use crate::load::EventWatch;
-use crate::measure::Usage;
-use crate::report::{Figures, PODS_API, Unit};
+use crate::report::{Figures, PODS_API};
 
 /// A pod is healthy while this directory of the node has a file with its name.
 const FILES: &str = "/var/lib/kubelet/healthy";

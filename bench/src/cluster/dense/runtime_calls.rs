@@ -8,11 +8,11 @@ use pods_api_proto::runtime::v1::{
     ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandboxStatusRequest,
 };
 use pods_api_testnode::{Component, TestNode};
+use pods_bench::measure::Usage;
 use tonic::transport::Endpoint;
 
 use crate::cluster::pid;
 use crate::launch::RunningServer;
-use crate::measure::Usage;
 
 const LISTS: u32 = 50;
 

@@ -1,11 +1,13 @@
 //! Measures what the pods that were deleted recently add to the first sync, in the example and in the server.
 
+use pods_bench::measure::Usage;
+use pods_bench::units::Unit;
+
 use super::objects::ClusterSize;
 use super::{AT_PODS_API, Enrichers, HEAP, SOCKET, SYNC, rust_calls, start_server};
 use crate::cluster::SETTLE;
 use crate::launch::RunningServer;
-use crate::measure::Usage;
-use crate::report::{Figures, Unit};
+use crate::report::Figures;
 use crate::setup::ExperimentSetup;
 
 /// Measures with one server, before and after `count` further pods have come and gone.

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use pods_api_client::{Cache, Options, PodExt as _};
+use pods_bench::units::Unit;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cluster::SYNC_TIMEOUT;
-use crate::report::{Figures, Unit};
+use crate::report::Figures;
 
 const CALLS: usize = 200_000;
 

@@ -7,7 +7,7 @@ pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Assembles the messages of one stream. Keeps only the first `capture` bytes of each.
 #[derive(Debug)]
-pub(crate) struct MessageAssembler {
+pub struct MessageAssembler {
     prefix: [u8; PREFIX_BYTES],
     prefix_bytes: usize,
     length: usize,
@@ -17,7 +17,8 @@ pub(crate) struct MessageAssembler {
 }
 
 impl MessageAssembler {
-    pub(crate) fn new(capture: usize) -> Self {
+    /// Keeps at most the first `capture` bytes of each message.
+    pub fn new(capture: usize) -> Self {
         Self {
             prefix: [0; PREFIX_BYTES],
             prefix_bytes: 0,
@@ -29,7 +30,7 @@ impl MessageAssembler {
     }
 
     /// Processes the next bytes, and calls `on(length, head)` for each complete message.
-    pub(crate) fn push(&mut self, mut bytes: &[u8], mut on: impl FnMut(usize, &[u8])) -> anyhow::Result<()> {
+    pub fn push(&mut self, mut bytes: &[u8], mut on: impl FnMut(usize, &[u8])) -> anyhow::Result<()> {
         while !bytes.is_empty() {
             if self.prefix_bytes < PREFIX_BYTES {
                 let take = bytes.len().min(PREFIX_BYTES - self.prefix_bytes);

@@ -10,24 +10,29 @@ use serde::Serialize;
 
 /// A table of text. The first column is aligned to the left, and the others to the right.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct TextTable {
-    pub(super) title: String,
-    pub(super) head: Vec<String>,
-    pub(super) rows: Vec<Vec<String>>,
+pub struct TextTable {
+    /// Empty if the table has none.
+    pub title: String,
+    /// The names of the columns.
+    pub head: Vec<String>,
+    /// The cells of each row.
+    pub rows: Vec<Vec<String>>,
 }
 
 impl TextTable {
-    pub(crate) fn new(title: &str, head: &[&str]) -> Self {
+    /// A table without rows.
+    pub fn new(title: &str, head: &[&str]) -> Self {
         let head = head.iter().map(|name| (*name).to_owned()).collect();
         Self { title: title.to_owned(), head, ..Self::default() }
     }
 
-    pub(crate) fn row(&mut self, cells: Vec<String>) {
+    /// Appends a row.
+    pub fn row(&mut self, cells: Vec<String>) {
         self.rows.push(cells);
     }
 
     /// The table in Markdown, without its title.
-    pub(super) fn markdown(&self) -> String {
+    pub fn markdown(&self) -> String {
         let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
         let rule = format!("|{}\n", "---|".repeat(self.head.len()));
         [line(&self.head), rule].into_iter().chain(self.rows.iter().map(|row| line(row))).collect()
@@ -62,17 +67,19 @@ impl fmt::Display for TextTable {
     }
 }
 
-pub(crate) fn print(text: &str) {
+/// Prints to standard output.
+pub fn print(text: &str) {
     print!("{text}");
 }
 
-pub(crate) fn print_json(value: &impl Serialize) -> anyhow::Result<()> {
+/// Prints indented JSON to standard output.
+pub fn print_json(value: &impl Serialize) -> anyhow::Result<()> {
     println!("{}", serde_json::to_string_pretty(value).context("encoding the result")?);
     Ok(())
 }
 
 /// Shows on standard error what is measured now. On a terminal, the next call replaces the line.
-pub(crate) fn progress(text: &str) {
+pub fn progress(text: &str) {
     if std::io::stderr().is_terminal() {
         eprint!("\r\x1b[K{text}");
     } else {
@@ -82,7 +89,7 @@ pub(crate) fn progress(text: &str) {
 }
 
 /// Removes the progress line.
-pub(crate) fn progress_done() {
+pub fn progress_done() {
     if std::io::stderr().is_terminal() {
         eprint!("\r\x1b[K");
     }

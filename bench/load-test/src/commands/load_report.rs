@@ -7,7 +7,7 @@ use tonic::Code;
 
 use crate::load::LoadOutcome;
 use crate::measure::Sample;
-use crate::report::{Unit, count};
+use crate::units::{Unit, count};
 
 const BAR_WIDTH: u64 = 40;
 const RATE_LIMIT: &str = "\

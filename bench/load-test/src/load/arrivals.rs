@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::generate::Random;
+use crate::random::Random;
 
 /// An endless series of due times.
 pub(super) struct Arrivals {

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Opens watches at once, each on its own connection, and receives until each has all pods or has ended. The
 /// latency is that from the first connection to each INITIAL_SYNC_COMPLETE. Returns the number of pods in all
 /// watches.
-pub(crate) fn initial_sync(
+pub fn initial_sync(
     target: &Target,
     call: &EncodedCall,
     watches: usize,
@@ -41,7 +41,7 @@ pub(crate) fn initial_sync(
 }
 
 /// Measures an initial sync in which no watch may fail. The operations are the pods.
-pub(crate) fn sync_sample(target: &Target, watches: usize) -> anyhow::Result<Sample> {
+pub fn sync_sample(target: &Target, watches: usize) -> anyhow::Result<Sample> {
     let mut outcome = LoadOutcome::start(target)?;
     let pods = initial_sync(target, &EncodedCall::watch(), watches, &mut outcome, &mut |_| true)?;
     let outcome = outcome.finish()?;

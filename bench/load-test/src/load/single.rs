@@ -11,7 +11,7 @@ use super::target::Target;
 use crate::client::{EncodedCall, PodsMethod};
 
 /// Makes its calls in turn.
-pub(crate) struct SingleCaller {
+pub struct SingleCaller {
     target: Target,
     calls: std::iter::Cycle<std::vec::IntoIter<EncodedCall>>,
     /// `None` if each call opens a connection, as each watch does.
@@ -19,13 +19,14 @@ pub(crate) struct SingleCaller {
 }
 
 impl SingleCaller {
-    pub(crate) fn new(target: &Target, calls: Vec<EncodedCall>, reconnects: bool) -> anyhow::Result<Self> {
+    /// With `reconnects`, each call opens a connection of its own.
+    pub fn new(target: &Target, calls: Vec<EncodedCall>, reconnects: bool) -> anyhow::Result<Self> {
         let connection = if reconnects { None } else { Some(Channels::connect(target, 1)?) };
         Ok(Self { target: target.clone(), calls: calls.into_iter().cycle(), connection })
     }
 
     /// Makes the next call, and adds it to `outcome`. A watch ends after its initial sync.
-    pub(crate) fn call(&mut self, outcome: &mut LoadOutcome) -> anyhow::Result<()> {
+    pub fn call(&mut self, outcome: &mut LoadOutcome) -> anyhow::Result<()> {
         let call = self.calls.next().expect("there is a call");
         let start = Instant::now();
         let result = match &mut self.connection {

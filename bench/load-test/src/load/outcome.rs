@@ -10,27 +10,30 @@ use super::target::Target;
 use crate::measure::{Costs, Latency, Meter, Sample};
 
 /// Called several times a second with the calls so far. The load ends early if it returns false.
-pub(crate) type Observer<'a> = &'a mut dyn FnMut(&LoadOutcome) -> bool;
+pub type Observer<'a> = &'a mut dyn FnMut(&LoadOutcome) -> bool;
 
 /// The cost and latency of calls.
 #[derive(Debug)]
-pub(crate) struct LoadOutcome {
+pub struct LoadOutcome {
     /// Calls with status OK.
-    pub(crate) answered: u64,
+    pub answered: u64,
     /// All other responses, by gRPC code.
-    pub(crate) failed: HashMap<Code, u64>,
+    pub failed: HashMap<Code, u64>,
     /// What the server has said about the first failure, after a colon.
-    pub(crate) first_failure: String,
+    pub first_failure: String,
     /// The latencies of answered calls. An open loop adds those without a response at the end, with their
     /// time until then.
-    pub(crate) latency: Latency,
-    pub(crate) costs: Costs,
-    pub(crate) elapsed: Duration,
+    pub latency: Latency,
+    /// Set by [`LoadOutcome::finish`].
+    pub costs: Costs,
+    /// The time of the measurement. Set by [`LoadOutcome::finish`].
+    pub elapsed: Duration,
     meter: Meter,
 }
 
 impl LoadOutcome {
-    pub(crate) fn start(target: &Target) -> anyhow::Result<Self> {
+    /// Starts to measure.
+    pub fn start(target: &Target) -> anyhow::Result<Self> {
         let (failed, first_failure, costs, elapsed) = Default::default();
         Ok(Self {
             answered: 0,
@@ -43,7 +46,8 @@ impl LoadOutcome {
         })
     }
 
-    pub(crate) fn record(&mut self, code: Code, message: &str, latency: Duration) {
+    /// Counts a call that has ended with this status.
+    pub fn record(&mut self, code: Code, message: &str, latency: Duration) {
         if code == Code::Ok {
             self.answered += 1;
             self.latency.record(latency);
@@ -55,13 +59,14 @@ impl LoadOutcome {
         }
     }
 
-    pub(crate) fn finish(self) -> anyhow::Result<Self> {
+    /// Ends the measurement.
+    pub fn finish(self) -> anyhow::Result<Self> {
         let costs = self.meter.finish()?;
         Ok(Self { costs, elapsed: costs.client.elapsed(), ..self })
     }
 
     /// The cost and latency of one call. Fails if a call has failed.
-    pub(crate) fn sample(&self) -> anyhow::Result<Sample> {
+    pub fn sample(&self) -> anyhow::Result<Sample> {
         ensure!(
             self.failed.is_empty(),
             "calls failed, by gRPC code: {:?}{}",

@@ -4,15 +4,18 @@ use serde::{Deserialize, Serialize};
 
 /// The median and range of samples.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Spread {
-    pub(crate) median: f64,
-    pub(crate) min: f64,
-    pub(crate) max: f64,
+pub struct Spread {
+    /// The middle sample, or the mean of the two middle ones.
+    pub median: f64,
+    /// The smallest sample.
+    pub min: f64,
+    /// The largest sample.
+    pub max: f64,
 }
 
 impl Spread {
     /// Returns `None` if there are no samples, or if one is not a finite number.
-    pub(crate) fn of(samples: &[f64]) -> Option<Self> {
+    pub fn of(samples: &[f64]) -> Option<Self> {
         let mut sorted = samples.to_vec();
         if sorted.is_empty() || sorted.iter().any(|sample| !sample.is_finite()) {
             return None;
@@ -30,7 +33,7 @@ impl Spread {
 
 /// Fits `y = constant * x ^ exponent` to points, by least squares of the logarithms. Returns the exponent, or
 /// `None` without two different positive points.
-pub(crate) fn fit_exponent(points: &[(f64, f64)]) -> Option<f64> {
+pub fn fit_exponent(points: &[(f64, f64)]) -> Option<f64> {
     let logs: Vec<(f64, f64)> =
         points.iter().filter(|(x, y)| *x > 0.0 && *y > 0.0).map(|(x, y)| (x.ln(), y.ln())).collect();
     let count = logs.len() as f64;

@@ -7,7 +7,7 @@ use procfs::process::Process;
 
 /// The CPU time and context switches of a process since its start.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Usage {
+pub struct Usage {
     at: Instant,
     /// The time of the threads that exist.
     cpu_nanos: u64,
@@ -19,30 +19,34 @@ pub(crate) struct Usage {
 
 /// The CPU time and context switches of a process between two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Cost {
-    pub(crate) elapsed_nanos: u64,
-    pub(crate) cpu_nanos: u64,
-    pub(crate) context_switches: u64,
+pub struct Cost {
+    /// The time between the readings.
+    pub elapsed_nanos: u64,
+    /// The CPU time of all its threads.
+    pub cpu_nanos: u64,
+    /// Both voluntary and involuntary ones.
+    pub context_switches: u64,
 }
 
 /// A process's memory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Memory {
-    pub(crate) resident: u64,
+pub struct Memory {
+    /// The resident set size.
+    pub resident: u64,
     /// The part of `resident` that no file backs: the heap, with the stacks and the data of the program.
-    pub(crate) heap: u64,
+    pub heap: u64,
     /// The highest `resident` so far.
-    pub(crate) peak: u64,
+    pub peak: u64,
 }
 
 impl Usage {
     /// Adds up all threads of a process.
-    pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
+    pub fn of(pid: u32) -> anyhow::Result<Self> {
         Self::without_thread(pid, None)
     }
 
     /// Like [`Usage::of`], but leaves out the thread with this name, and those that have ended.
-    pub(crate) fn without_thread(pid: u32, name: Option<&str>) -> anyhow::Result<Self> {
+    pub fn without_thread(pid: u32, name: Option<&str>) -> anyhow::Result<Self> {
         let process = process(pid)?;
         let cpu_ticks = if name.is_none() { process.stat().map(|stat| stat.utime + stat.stime)? } else { 0 };
         let mut usage = Self { at: Instant::now(), cpu_ticks, cpu_nanos: 0, switches: 0 };
@@ -61,23 +65,24 @@ impl Usage {
     }
 
     /// The CPU time of the thread with this name.
-    pub(crate) fn of_thread(pid: u32, name: &str) -> anyhow::Result<Duration> {
+    pub fn of_thread(pid: u32, name: &str) -> anyhow::Result<Duration> {
         let mut threads = process(pid)?.tasks()?.flatten();
         let thread = threads.find(|thread| thread.stat().is_ok_and(|stat| stat.comm == name));
         Ok(Duration::from_nanos(thread.context("there is no such thread")?.schedstat()?.sum_exec_runtime))
     }
 
-    pub(crate) fn of_this_process() -> anyhow::Result<Self> {
+    /// Like [`Usage::of`], for the client itself.
+    pub fn of_this_process() -> anyhow::Result<Self> {
         Self::of(std::process::id())
     }
 
     /// The CPU time since the start of the process.
-    pub(crate) fn cpu_time(&self) -> Duration {
+    pub fn cpu_time(&self) -> Duration {
         Duration::from_nanos(self.cpu_nanos)
     }
 
     /// The difference to an earlier reading.
-    pub(crate) fn since(&self, earlier: &Self) -> Cost {
+    pub fn since(&self, earlier: &Self) -> Cost {
         // Both times are lower bounds. That of the threads is exact unless one has ended.
         let ticks = self.cpu_ticks.saturating_sub(earlier.cpu_ticks + 2);
         let with_ended = ticks * 1_000_000_000 / procfs::ticks_per_second();
@@ -91,29 +96,31 @@ impl Usage {
 
 impl Cost {
     /// Measures what a process does in this time while the bench leaves it alone.
-    pub(crate) fn without_load(pid: u32, period: Duration) -> anyhow::Result<Self> {
+    pub fn without_load(pid: u32, period: Duration) -> anyhow::Result<Self> {
         let before = Usage::of(pid)?;
         std::thread::sleep(period.saturating_sub(before.at.elapsed()));
         Ok(Usage::of(pid)?.since(&before))
     }
 
     /// CPU time for each operation in microseconds.
-    pub(crate) fn micros_per(&self, operations: u64) -> f64 {
+    pub fn micros_per(&self, operations: u64) -> f64 {
         self.cpu_nanos as f64 / 1e3 / operations as f64
     }
 
     /// CPU time divided by elapsed time. 1 is one CPU.
-    pub(crate) fn utilisation(&self) -> f64 {
+    pub fn utilisation(&self) -> f64 {
         if self.elapsed_nanos == 0 { 0.0 } else { self.cpu_nanos as f64 / self.elapsed_nanos as f64 }
     }
 
-    pub(crate) fn elapsed(&self) -> Duration {
+    /// The time between the readings.
+    pub fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.elapsed_nanos)
     }
 }
 
 impl Memory {
-    pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
+    /// Reads the memory that a process has now.
+    pub fn of(pid: u32) -> anyhow::Result<Self> {
         let process = process(pid)?;
         let maps = process.smaps_rollup()?.memory_map_rollup;
         let read = |name| maps.0.first().and_then(|all| all.extension.map.get(name).copied());
@@ -128,12 +135,12 @@ impl Memory {
 
 /// The bytes that a process has written to sockets and files since its start. `send` and `sendmsg` do not
 /// count, but programs in Go do not use them for TCP.
-pub(crate) fn written_bytes(pid: u32) -> anyhow::Result<u64> {
+pub fn written_bytes(pid: u32) -> anyhow::Result<u64> {
     Ok(process(pid)?.io().with_context(|| format!("reading the I/O counters of process {pid}"))?.wchar)
 }
 
 /// The bytes that a process has caused to be written to disks since its start, in whole pages.
-pub(crate) fn stored_bytes(pid: u32) -> anyhow::Result<u64> {
+pub fn stored_bytes(pid: u32) -> anyhow::Result<u64> {
     Ok(process(pid)?.io().with_context(|| format!("reading the I/O counters of process {pid}"))?.write_bytes)
 }
 

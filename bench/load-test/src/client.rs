@@ -20,19 +20,20 @@ use pods_api_proto::podsapi::v1::lookup_request::Key;
 use prost::Message as _;
 use tonic::Code;
 
-pub(crate) use connection::{ClientConnection, read_u32};
-pub(crate) use message::MessageAssembler;
+pub(crate) use connection::ClientConnection;
+pub use connection::read_u32;
+pub use message::MessageAssembler;
 
 /// The size of both flow-control windows without a change (RFC 9113 section 6.9.2).
-pub(crate) const DEFAULT_WINDOW_BYTES: u32 = 65_535;
+pub const DEFAULT_WINDOW_BYTES: u32 = 65_535;
 
 /// What this client announces to the server, and what it passes on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// The receive window of each stream and of the connection, in bytes.
-    pub(crate) window_bytes: u32,
+    pub window_bytes: u32,
     /// How many bytes of each message to pass to the caller.
-    pub(crate) capture_bytes: usize,
+    pub capture_bytes: usize,
 }
 
 /// The settings with which common gRPC clients start.
@@ -44,9 +45,12 @@ impl Default for Settings {
 
 /// A method that the bench calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PodsMethod {
+pub enum PodsMethod {
+    /// `GetPod`.
     Get,
+    /// `ListPods`.
     List,
+    /// `WatchPods`.
     Watch,
     /// Only pods-api has it.
     Lookup,
@@ -54,7 +58,7 @@ pub(crate) enum PodsMethod {
 
 impl PodsMethod {
     /// The value of the `:path` pseudo-header field.
-    pub(crate) const fn path(self) -> &'static str {
+    pub const fn path(self) -> &'static str {
         match self {
             Self::Get => "/v1alpha1.Pods/GetPod",
             Self::List => "/v1alpha1.Pods/ListPods",
@@ -66,44 +70,64 @@ impl PodsMethod {
 
 /// A method and its encoded request message.
 #[derive(Clone, Debug)]
-pub(crate) struct EncodedCall {
-    pub(crate) method: PodsMethod,
-    pub(crate) request: Bytes,
+pub struct EncodedCall {
+    /// The method to call.
+    pub method: PodsMethod,
+    /// The message, without the prefix of gRPC.
+    pub request: Bytes,
     /// The value of `x-kubernetes-fieldmask`.
-    pub(crate) fields: Option<String>,
+    pub fields: Option<String>,
 }
 
 impl EncodedCall {
-    pub(crate) fn list() -> Self {
+    /// Lists all pods.
+    pub fn list() -> Self {
         Self { method: PodsMethod::List, request: Bytes::new(), fields: None }
     }
 
-    pub(crate) fn watch() -> Self {
+    /// Watches all pods.
+    pub fn watch() -> Self {
         Self { method: PodsMethod::Watch, ..Self::list() }
     }
 
-    pub(crate) fn lookup(key: Key) -> Self {
+    /// Finds the pod of a key.
+    pub fn lookup(key: Key) -> Self {
         let request = LookupRequest { key: Some(key), ..Default::default() };
         Self { method: PodsMethod::Lookup, request: request.encode_to_vec().into(), ..Self::list() }
     }
 
-    pub(crate) fn get(uid: &str) -> Self {
+    /// Gets the pod with this UID.
+    pub fn get(uid: &str) -> Self {
         let request = pods_api_proto::v1alpha1::GetPodRequest { pod_uid: uid.to_owned() };
         Self { method: PodsMethod::Get, request: request.encode_to_vec().into(), ..Self::list() }
     }
 }
 
-/// An event of a call. `tag` is the number that the caller gave to the call.
+/// An event of a call.
 #[derive(Debug)]
-pub(crate) enum CallEvent<'a> {
-    /// A complete gRPC message. `head` is its start, as much as [`Settings::capture_bytes`] allows.
-    Message { tag: u64, length: usize, head: &'a [u8] },
+pub enum CallEvent<'a> {
+    /// A complete gRPC message.
+    Message {
+        /// The number that the caller gave to the call.
+        tag: u64,
+        /// The size of the whole message.
+        length: usize,
+        /// Its start, as much as [`Settings::capture_bytes`] allows.
+        head: &'a [u8],
+    },
     /// The end of the call.
-    End { tag: u64, code: Code, message: &'a str },
+    End {
+        /// The number that the caller gave to the call.
+        tag: u64,
+        /// The value of `grpc-status`.
+        code: Code,
+        /// The value of `grpc-message`.
+        message: &'a str,
+    },
 }
 
 /// The client side of one connection. It speaks HTTP/2, unless an experiment measures another protocol.
-pub(crate) trait Session {
+pub trait Session {
     /// Queues a call. Returns false if the server's limits do not allow it now.
     fn start(&mut self, call: &EncodedCall, tag: u64) -> bool;
     /// Processes received bytes, and passes complete events to `on`.

@@ -7,13 +7,16 @@ use crate::measure::Spread;
 /// The unit of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Unit {
+pub enum Unit {
+    /// Microseconds.
     Micros,
+    /// Bytes, shown in powers of ten.
     Bytes,
     /// Bytes of a limit, which Kubernetes and systemd state in powers of two.
     LimitBytes,
     /// Of one CPU, or of a total.
     Percent,
+    /// A whole number.
     Count,
     /// A quotient of two measured values.
     Factor,
@@ -22,7 +25,8 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
-    pub(crate) fn format(self, value: f64) -> String {
+    /// Formats a value with its unit. A measurement gets three significant digits.
+    pub fn format(self, value: f64) -> String {
         match self {
             Self::Micros => micros(value),
             Self::Bytes => bytes(value),
@@ -35,7 +39,7 @@ impl Unit {
 
     /// Formats a median and its range for a document. They get a third digit only if the rounds agree in the
     /// second.
-    pub(crate) fn format_rounded(self, spread: &Spread) -> String {
+    pub fn format_rounded(self, spread: &Spread) -> String {
         let width = spread.max - spread.min;
         let second_place = 10_f64.powf(spread.median.abs().log10().floor() - 1.0);
         let is_narrow = width > 0.0 && width < second_place;
@@ -47,7 +51,8 @@ impl Unit {
         })
     }
 
-    pub(crate) fn format_two_digits(self, value: f64) -> String {
+    /// Like [`Unit::format`], with two significant digits.
+    pub fn format_two_digits(self, value: f64) -> String {
         let text = self.format(format!("{value:.1e}").parse().unwrap_or(value));
         let (number, unit) = text.split_at(text.find([' ', '%']).unwrap_or(text.len()));
         let has_third_digit =
@@ -58,13 +63,13 @@ impl Unit {
 
     /// Whether a single value is enough to decide about a budget, because other load on the machine hardly
     /// changes it.
-    pub(crate) fn is_exact(self) -> bool {
+    pub fn is_exact(self) -> bool {
         matches!(self, Self::Bytes | Self::LimitBytes | Self::Count | Self::Exponent)
     }
 }
 
 /// Formats microseconds as µs, ms or s.
-pub(crate) fn micros(value: f64) -> String {
+pub fn micros(value: f64) -> String {
     match value.abs() {
         size if size < 1e3 => format!("{} µs", significant(value)),
         size if size < 1e6 => format!("{} ms", significant(value / 1e3)),
@@ -73,7 +78,7 @@ pub(crate) fn micros(value: f64) -> String {
 }
 
 /// Formats bytes as kB, MB or GB.
-pub(crate) fn bytes(value: f64) -> String {
+pub fn bytes(value: f64) -> String {
     match value {
         value if value < 1e6 => format!("{} kB", significant(value / 1e3)),
         value if value < 1e9 => format!("{} MB", significant(value / 1e6)),
@@ -82,7 +87,7 @@ pub(crate) fn bytes(value: f64) -> String {
 }
 
 /// Formats an integer with separators between the thousands.
-pub(crate) fn count(value: f64) -> String {
+pub fn count(value: f64) -> String {
     let digits = format!("{value:.0}");
     let mut text = String::new();
     for (index, digit) in digits.chars().enumerate() {
@@ -95,7 +100,7 @@ pub(crate) fn count(value: f64) -> String {
 }
 
 /// Formats a number with three significant digits.
-pub(crate) fn significant(value: f64) -> String {
+pub fn significant(value: f64) -> String {
     match value.abs() {
         size if size >= 99.95 => format!("{value:.0}"),
         size if size >= 9.995 => format!("{value:.1}"),
@@ -106,7 +111,7 @@ pub(crate) fn significant(value: f64) -> String {
 }
 
 /// Formats the median, and the range if its ends differ.
-pub(super) fn with_range(spread: &Spread, format: impl Fn(f64) -> String) -> String {
+pub fn with_range(spread: &Spread, format: impl Fn(f64) -> String) -> String {
     let [median, min, max] = [spread.median, spread.min, spread.max].map(format);
     if min == max { median } else { format!("{median} ({min} to {max})") }
 }

@@ -15,12 +15,12 @@ use tonic::{Code, Status};
 
 use super::load::TargetOptions;
 use crate::client::EncodedCall;
-use crate::generate::Random;
 use crate::load::{self, Channels, LoadOutcome, SingleCaller, Target};
 use crate::measure::{Cost, Spread};
 use crate::process::catch_signals;
-use crate::report::Unit;
-use crate::report::text::{TextTable, print, print_json, progress, progress_done};
+use crate::random::Random;
+use crate::text::{TextTable, print, print_json, progress, progress_done};
+use crate::units::Unit;
 
 const CALLS: [&str; 3] = ["GetPod", "ListPods", "initial sync"];
 /// The calls of each kind in a round. The kubelet allows 100 calls a second to all its clients together.

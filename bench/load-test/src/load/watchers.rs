@@ -18,7 +18,7 @@ const INITIAL_SYNC_COMPLETE: u8 = 4;
 const CAPTURE_BYTES: usize = 2_048;
 
 /// Watches of one server.
-pub(crate) struct Watchers {
+pub struct Watchers {
     channels: Channels,
     watches: Vec<WatchState>,
     opened: Instant,
@@ -26,31 +26,33 @@ pub(crate) struct Watchers {
 
 /// What one watch has received.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct WatchState {
+pub struct WatchState {
     /// Pods of the initial sync.
-    pub(crate) added: u64,
+    pub added: u64,
     /// Events after the initial sync.
-    pub(crate) changes: u64,
-    pub(crate) message_bytes: u64,
+    pub changes: u64,
+    /// The size of all events so far.
+    pub message_bytes: u64,
     /// Time from the first connection to INITIAL_SYNC_COMPLETE.
-    pub(crate) synced_after: Option<Duration>,
+    pub synced_after: Option<Duration>,
     /// The revision of INITIAL_SYNC_COMPLETE. 0 if events have none.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// The gRPC code and message, if the server has ended the watch.
-    pub(crate) ended: Option<(Code, String)>,
+    pub ended: Option<(Code, String)>,
 }
 
 /// An event after the initial sync.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Delivery<'a> {
-    pub(crate) at: Instant,
+pub struct Delivery<'a> {
+    /// When the client has read it.
+    pub at: Instant,
     /// The start of the encoded event.
-    pub(crate) head: &'a [u8],
+    pub head: &'a [u8],
 }
 
 impl Watchers {
     /// Opens `streams` watches on each of `connections` connections. Does not wait for their pods.
-    pub(crate) fn open(target: &Target, connections: usize, streams: usize) -> anyhow::Result<Self> {
+    pub fn open(target: &Target, connections: usize, streams: usize) -> anyhow::Result<Self> {
         Self::open_with(target, connections, streams, &EncodedCall::watch())
     }
 
@@ -76,17 +78,18 @@ impl Watchers {
         Ok(Self { channels, watches: vec![WatchState::default(); connections * streams], opened })
     }
 
-    pub(crate) fn all(&self) -> &[WatchState] {
+    /// The watches, in the order in which they were opened.
+    pub fn all(&self) -> &[WatchState] {
         &self.watches
     }
 
     /// The number of watches that the server has ended.
-    pub(crate) fn ended(&self) -> usize {
+    pub fn ended(&self) -> usize {
         self.watches.iter().filter(|watch| watch.ended.is_some()).count()
     }
 
     /// Receives until each watch has completed its initial sync.
-    pub(crate) fn sync(&mut self, timeout: Duration) -> anyhow::Result<()> {
+    pub fn sync(&mut self, timeout: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + timeout;
         loop {
             let incomplete = self.watches.iter().filter(|watch| watch.synced_after.is_none()).count();
@@ -104,11 +107,7 @@ impl Watchers {
     }
 
     /// Waits for events at most for the timeout. Passes those after the initial sync to `on`.
-    pub(crate) fn receive(
-        &mut self,
-        timeout: Duration,
-        on: &mut dyn FnMut(Delivery<'_>),
-    ) -> anyhow::Result<()> {
+    pub fn receive(&mut self, timeout: Duration, on: &mut dyn FnMut(Delivery<'_>)) -> anyhow::Result<()> {
         for channel in self.channels.wait(Some(timeout))? {
             let watches = &mut self.watches;
             let opened = self.opened;

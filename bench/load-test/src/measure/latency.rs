@@ -13,34 +13,47 @@ const CURVE_HALVINGS: i32 = 14;
 
 /// A histogram of durations.
 #[derive(Debug)]
-pub(crate) struct Latency(Histogram<u64>);
+pub struct Latency(Histogram<u64>);
 
 /// The percentiles of a histogram in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct LatencySummary {
-    pub(crate) count: u64,
-    pub(crate) p50: u64,
-    pub(crate) p90: u64,
-    pub(crate) p99: u64,
-    pub(crate) max: u64,
+pub struct LatencySummary {
+    /// The number of latencies.
+    pub count: u64,
+    /// The median.
+    pub p50: u64,
+    /// The 90th percentile.
+    pub p90: u64,
+    /// The 99th percentile.
+    pub p99: u64,
+    /// The longest latency.
+    pub max: u64,
     /// Percentiles 0, 50, 75, 87.5 and so on, with their latencies. On a logarithmic axis, their distances
     /// are equal.
-    pub(crate) curve: Vec<(f64, u64)>,
+    pub curve: Vec<(f64, u64)>,
+}
+
+impl Default for Latency {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl Latency {
-    pub(crate) fn new() -> Self {
+    /// An empty histogram.
+    pub fn new() -> Self {
         let histogram = Histogram::new_with_bounds(1, MAX_NANOS, SIGNIFICANT_DIGITS);
         Self(histogram.expect("the bounds are valid constants"))
     }
 
-    pub(crate) fn record(&mut self, latency: Duration) {
+    /// Adds a latency. One of more than ten minutes counts as ten minutes.
+    pub fn record(&mut self, latency: Duration) {
         self.0.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
     }
 
     /// Returns the counts of at most ten ranges from the shortest latency to the longest, each with its upper
     /// bound.
-    pub(crate) fn histogram(&self) -> Vec<(u64, u64)> {
+    pub fn histogram(&self) -> Vec<(u64, u64)> {
         let shortest = self.0.min().max(1) as f64;
         let longest = self.0.max() as f64;
         let ranges = self.0.len().min(10);
@@ -56,7 +69,8 @@ impl Latency {
         histogram
     }
 
-    pub(crate) fn summary(&self) -> LatencySummary {
+    /// Returns the percentiles, which are 0 in an empty histogram.
+    pub fn summary(&self) -> LatencySummary {
         if self.0.is_empty() {
             return LatencySummary::default();
         }

@@ -14,40 +14,44 @@ use super::channels::Channels;
 use crate::client::{ClientConnection, EncodedCall, Session, Settings};
 use crate::measure::{Meter, Usage};
 
-pub(crate) const PODS_API_SOCKET: &str = "/run/pods-api/pods-api.sock";
-pub(crate) const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock";
+/// The default socket of pods-api.
+pub const PODS_API_SOCKET: &str = "/run/pods-api/pods-api.sock";
+/// The socket of the kubelet's Pods API.
+pub const KUBELET_SOCKET: &str = "/var/lib/kubelet/pods-api/pods-api.sock";
 
 /// So large that flow control never limits a transfer. One workload measures the default windows.
 const LARGE_WINDOW_BYTES: u32 = 0x4000_0000;
 
 /// A server to load.
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
-    pub(crate) socket: PathBuf,
+pub struct Target {
+    /// The UNIX socket at which it listens.
+    pub socket: PathBuf,
     /// Starts the protocol of a new connection.
-    pub(crate) open_session: fn(Settings) -> Box<dyn Session>,
-    pub(crate) settings: Settings,
+    pub open_session: fn(Settings) -> Box<dyn Session>,
+    /// The settings of each connection to it.
+    pub settings: Settings,
     /// The server's process, whose cost is measured. 0 if it is hidden.
-    pub(crate) pid: u32,
+    pub pid: u32,
     /// The name of a thread whose cost does not count.
-    pub(crate) ignored_thread: Option<&'static str>,
+    pub ignored_thread: Option<&'static str>,
 }
 
 impl Target {
     /// An HTTP/2 server, reached with large flow-control windows.
-    pub(crate) fn new(socket: PathBuf, pid: u32) -> Self {
+    pub fn new(socket: PathBuf, pid: u32) -> Self {
         let settings = Settings { window_bytes: LARGE_WINDOW_BYTES, ..Settings::default() };
         let open_session = |settings| Box::new(ClientConnection::new(settings)) as _;
         Self { socket, open_session, settings, pid, ignored_thread: None }
     }
 
     /// A running server.
-    pub(crate) fn of_socket(socket: &Path) -> anyhow::Result<Self> {
+    pub fn of_socket(socket: &Path) -> anyhow::Result<Self> {
         Ok(Self::new(socket.to_owned(), listener_of(socket)?))
     }
 
     /// Starts to measure the cost of the server and of this process.
-    pub(super) fn meter(&self) -> anyhow::Result<Meter> {
+    pub fn meter(&self) -> anyhow::Result<Meter> {
         Meter::start(self.pid, self.ignored_thread)
     }
 }
@@ -63,7 +67,7 @@ fn listener_of(socket: &Path) -> anyhow::Result<u32> {
 }
 
 /// Returns the pods of a server, each encoded.
-pub(crate) fn list_pods(target: &Target) -> anyhow::Result<Vec<Bytes>> {
+pub fn list_pods(target: &Target) -> anyhow::Result<Vec<Bytes>> {
     let mut target = target.clone();
     target.settings.capture_bytes = usize::MAX;
     let response = Channels::connect(&target, 1)?.call(&EncodedCall::list())?;
@@ -72,7 +76,7 @@ pub(crate) fn list_pods(target: &Target) -> anyhow::Result<Vec<Bytes>> {
 
 /// Returns a GetPod call for each pod of a server. Waits for the rate limit, which an earlier load may have
 /// reached.
-pub(crate) fn get_calls(target: &Target) -> anyhow::Result<Vec<EncodedCall>> {
+pub fn get_calls(target: &Target) -> anyhow::Result<Vec<EncodedCall>> {
     let is_rejected =
         |error: &anyhow::Error| error.downcast_ref().map(Status::code) == Some(Code::ResourceExhausted);
     let mut pods = list_pods(target);
@@ -88,6 +92,6 @@ pub(crate) fn get_calls(target: &Target) -> anyhow::Result<Vec<EncodedCall>> {
 }
 
 /// Returns the UID of an encoded pod.
-pub(crate) fn uid_of(pod: &[u8]) -> anyhow::Result<String> {
+pub fn uid_of(pod: &[u8]) -> anyhow::Result<String> {
     Ok(PodView::parse(pod).context("decoding a pod")?.uid.into_owned())
 }

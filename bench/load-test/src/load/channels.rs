@@ -18,7 +18,7 @@ const READ_BYTES: usize = 256 * 1024;
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Open connections to one server.
-pub(crate) struct Channels {
+pub struct Channels {
     epoll: OwnedFd,
     channels: Vec<Channel>,
     events: Vec<epoll::Event>,
@@ -34,7 +34,8 @@ struct Channel {
 }
 
 impl Channels {
-    pub(crate) fn connect(target: &Target, count: usize) -> anyhow::Result<Self> {
+    /// Opens `count` connections.
+    pub fn connect(target: &Target, count: usize) -> anyhow::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let mut channels = Vec::with_capacity(count);
         for index in 0..count {
@@ -59,7 +60,7 @@ impl Channels {
     }
 
     /// Makes a single connection wait in `read` in place of epoll. This saves two system calls per response.
-    pub(crate) fn block_on_read(&mut self) -> anyhow::Result<()> {
+    pub fn block_on_read(&mut self) -> anyhow::Result<()> {
         if let [channel] = &mut self.channels[..] {
             channel.stream.set_nonblocking(false)?;
             channel.stream.set_read_timeout(Some(STALL_TIMEOUT))?;
@@ -70,14 +71,14 @@ impl Channels {
 
     /// Queues a call, which [`Channels::flush`] sends. Returns false if the server's limits do not allow it
     /// now.
-    pub(crate) fn start(&mut self, channel: usize, call: &EncodedCall, tag: u64) -> bool {
+    pub fn start(&mut self, channel: usize, call: &EncodedCall, tag: u64) -> bool {
         self.channels[channel].session.start(call, tag)
     }
 
     /// Waits until connections can be read, or written after their buffer was full. Returns their indices.
     ///
     /// Without a timeout, it is an error if the server sends nothing for 20 s.
-    pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> anyhow::Result<Vec<usize>> {
+    pub fn wait(&mut self, timeout: Option<Duration>) -> anyhow::Result<Vec<usize>> {
         if self.is_blocking {
             return Ok(vec![0]);
         }
@@ -99,7 +100,7 @@ impl Channels {
 
     /// Makes one call on the first connection, and waits for its end. Returns the captured start of the last
     /// message.
-    pub(crate) fn call(&mut self, call: &EncodedCall) -> anyhow::Result<Bytes> {
+    pub fn call(&mut self, call: &EncodedCall) -> anyhow::Result<Bytes> {
         ensure!(self.start(0, call, 0), "the server allows no call on a new connection");
         self.flush(0)?;
         let mut response = Bytes::new();
@@ -123,7 +124,7 @@ impl Channels {
     }
 
     /// Reads once from a connection, and passes complete events to `on`.
-    pub(crate) fn read(&mut self, channel: usize, on: &mut dyn FnMut(CallEvent<'_>)) -> anyhow::Result<()> {
+    pub fn read(&mut self, channel: usize, on: &mut dyn FnMut(CallEvent<'_>)) -> anyhow::Result<()> {
         let Channel { stream, session, .. } = &mut self.channels[channel];
         match stream.read(&mut self.buffer) {
             Ok(0) => bail!("the server closed connection {channel}"),
@@ -135,7 +136,7 @@ impl Channels {
     }
 
     /// Writes the output of a connection until the socket's buffer is full.
-    pub(crate) fn flush(&mut self, channel: usize) -> anyhow::Result<()> {
+    pub fn flush(&mut self, channel: usize) -> anyhow::Result<()> {
         let Channel { stream, session, is_full } = &mut self.channels[channel];
         let output = session.output();
         let mut written = 0;

@@ -224,7 +224,7 @@ pub(super) fn append_settings(out: &mut Vec<u8>, settings: &[(u16, u32)]) {
 }
 
 /// Returns the number at the start of a payload.
-pub(crate) fn read_u32(payload: &[u8]) -> anyhow::Result<u32> {
+pub fn read_u32(payload: &[u8]) -> anyhow::Result<u32> {
     let bytes = payload.first_chunk().context("a frame is too short for its type")?;
     Ok(u32::from_be_bytes(*bytes))
 }

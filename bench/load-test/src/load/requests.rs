@@ -19,7 +19,7 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// When requests start.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum RequestPace {
+pub enum RequestPace {
     /// Each response starts the next request. Shows cost and throughput. The latencies say nothing about
     /// waiting.
     Closed,
@@ -34,26 +34,30 @@ pub(crate) enum RequestPace {
 
 /// Which calls to make.
 #[derive(Clone, Debug)]
-pub(crate) struct RequestPlan {
+pub struct RequestPlan {
     /// Calls to make in turn.
-    pub(crate) calls: Vec<EncodedCall>,
-    pub(crate) connections: usize,
+    pub calls: Vec<EncodedCall>,
+    /// How many connections share the calls.
+    pub connections: usize,
     /// Concurrent streams on each connection.
-    pub(crate) streams: usize,
-    pub(crate) pace: RequestPace,
-    pub(crate) warm_up: Duration,
-    pub(crate) duration: Duration,
+    pub streams: usize,
+    /// When each request starts.
+    pub pace: RequestPace,
+    /// The time before the measurement, whose calls do not count.
+    pub warm_up: Duration,
+    /// The time of the measurement.
+    pub duration: Duration,
 }
 
 impl RequestPlan {
     /// A plan with one connection and one stream.
-    pub(crate) fn new(calls: Vec<EncodedCall>, pace: RequestPace, duration: Duration) -> Self {
+    pub fn new(calls: Vec<EncodedCall>, pace: RequestPace, duration: Duration) -> Self {
         Self { calls, connections: 1, streams: 1, pace, warm_up: duration / 5, duration }
     }
 }
 
 /// Makes the calls of a plan.
-pub(crate) fn request(target: &Target, plan: &RequestPlan) -> anyhow::Result<LoadOutcome> {
+pub fn request(target: &Target, plan: &RequestPlan) -> anyhow::Result<LoadOutcome> {
     observed_request(target, plan, &mut |_| true)
 }
 

@@ -9,10 +9,10 @@ use rustix::process::{Resource, Rlimit};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 /// The time between checks for an interruption.
-pub(crate) const STEP: Duration = Duration::from_millis(200);
+pub const STEP: Duration = Duration::from_millis(200);
 
 /// Returns a flag that SIGINT and SIGTERM set, instead of ending the process.
-pub(crate) fn catch_signals() -> anyhow::Result<Arc<AtomicBool>> {
+pub fn catch_signals() -> anyhow::Result<Arc<AtomicBool>> {
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
@@ -22,7 +22,7 @@ pub(crate) fn catch_signals() -> anyhow::Result<Arc<AtomicBool>> {
 
 /// Raises the limit of open files to its maximum, for this process and the servers that it starts. A thousand
 /// connections need more than the usual limit.
-pub(crate) fn raise_descriptor_limit() -> anyhow::Result<()> {
+pub fn raise_descriptor_limit() -> anyhow::Result<()> {
     let limit = rustix::process::getrlimit(Resource::Nofile);
     rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
         .context("raising the limit of open files")

@@ -7,20 +7,24 @@ use super::{Costs, LatencySummary};
 
 /// The cost and latency of one operation, from one round.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Sample {
-    pub(crate) operations: u64,
+pub struct Sample {
+    /// How many operations the round had.
+    pub operations: u64,
     /// CPU time of the server in microseconds.
-    pub(crate) cpu_micros: f64,
-    pub(crate) per_second: f64,
-    pub(crate) context_switches: f64,
+    pub cpu_micros: f64,
+    /// Operations in a second.
+    pub per_second: f64,
+    /// Those of the server, for one operation.
+    pub context_switches: f64,
     /// Near 1, the client was the limit. Then throughput and latency are those of the client.
-    pub(crate) client_utilisation: f64,
-    pub(crate) latency: LatencySummary,
+    pub client_utilisation: f64,
+    /// As the client has seen it.
+    pub latency: LatencySummary,
 }
 
 impl Sample {
     /// Divides costs by the number of operations.
-    pub(crate) fn new(operations: u64, costs: Costs, latency: LatencySummary) -> anyhow::Result<Self> {
+    pub fn new(operations: u64, costs: Costs, latency: LatencySummary) -> anyhow::Result<Self> {
         ensure!(operations > 0, "the server has answered nothing");
         let Costs { server, client } = costs;
         Ok(Self {

@@ -11,8 +11,7 @@ use super::load_report::LoadReport;
 use crate::client::{EncodedCall, Settings};
 use crate::load::{self, LoadOutcome, Observer, RequestPace, RequestPlan, SingleCaller, Target};
 use crate::process::{STEP, catch_signals};
-
-use crate::report::text::{print, print_json, progress, progress_done};
+use crate::text::{print, print_json, progress, progress_done};
 
 /// How many connections `connect` opens.
 const CONNECTIONS: u64 = 1_000;
@@ -21,7 +20,7 @@ const SLOW_CALLS: u32 = 20;
 
 /// Options that all of these commands have.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct TargetOptions {
+pub struct TargetOptions {
     /// Socket of the server.
     #[arg(long, env = "PODS_API_SOCKET", default_value = load::PODS_API_SOCKET)]
     pub(super) socket: PathBuf,
@@ -112,7 +111,8 @@ pub(super) fn sync(options: &SyncOptions) -> anyhow::Result<()> {
     })
 }
 
-pub(super) fn connect(options: &TargetOptions) -> anyhow::Result<()> {
+/// Runs the command `connect`.
+pub fn connect(options: &TargetOptions) -> anyhow::Result<()> {
     let target = options.target()?;
     let calls = options.with_fields(load::get_calls(&target)?);
     let caller = || SingleCaller::new(&target, calls[..1].to_vec(), true);
