@@ -4,7 +4,7 @@
 //! absolute values depend on the machine.
 
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::{Instant, SystemTime};
 
 use anyhow::{Context as _, Result};
@@ -92,6 +92,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         setup::ensure(Purpose::Chart)?;
     }
     let server = Platform::Native.build(DIST)?;
+    let experiments = Platform::Native.build_experiments()?;
     // Sources without git can be measured, but not published.
     let commit =
         read_output(in_root("git").args(["describe", "--always", "--dirty", "--abbrev=8", "--exclude=*"]));
@@ -111,7 +112,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             continue;
         }
         let start = Instant::now();
-        let mut command = bench();
+        let mut command = in_root(&experiments);
         match name {
             "quota" => command.args(["compare", "--cpu-quota", "0.2", "--rounds", "3"]),
             _ => command.arg(name),
@@ -136,7 +137,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
             failed = Some(ended);
         }
     }
-    let mut report = bench();
+    let mut report = in_root(&experiments);
     report.arg("report").arg(newest_results(started)?);
     report.args(["--budgets", "bench/budgets.toml"]);
     report.args(
@@ -150,10 +151,6 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let reported = status(&mut report)?;
     Ok(exit_code(if reported.success() { failed.unwrap_or(reported) } else { reported }))
-}
-
-fn bench() -> Command {
-    in_root(target().join(DIST).join("pods-experiments"))
 }
 
 /// Returns the directory that has the results of all runs.

@@ -35,8 +35,12 @@ pub(super) fn collect(program: &str) -> Result<String> {
 }
 
 /// The manifests and packages that a program is built from. The eBPF programs are a separate workspace.
-pub(super) fn workspaces(program: &str) -> [(&str, &str); 2] {
-    [("Cargo.toml", program), ("pods-api-ebpf/Cargo.toml", "pods-api-ebpf")]
+pub(super) fn workspaces(program: &str) -> Vec<(&str, &str)> {
+    let mut workspaces = vec![("Cargo.toml", program)];
+    if program == "pods-api" {
+        workspaces.push(("pods-api-ebpf/Cargo.toml", "pods-api-ebpf"));
+    }
+    workspaces
 }
 
 /// Returns the name and the version of each crate that `package` links to.

@@ -68,17 +68,16 @@ impl Platform {
     pub(crate) fn build(&self, profile: &str) -> Result<PathBuf> {
         let (mut cargo, directory) = self.build_command(profile);
         run(&mut cargo)?;
-        if profile == DIST {
-            // pods-bench turns on the feature `testing`, which the server would get in the same command. With
-            // both packages, the other dependencies keep their features, and are not compiled again.
-            run(self.build_command(profile).0.args([
-                "--package=pods-experiments",
-                "--bin=pods-experiments",
-                "--package=pods-bench",
-                "--bin=pods-bench",
-            ]))?;
-        }
         Ok(directory.join(profile).join("pods-api"))
+    }
+
+    /// Builds pods-experiments with [`DIST`], and returns its path.
+    pub(crate) fn build_experiments(&self) -> Result<PathBuf> {
+        // It turns on the feature `testing`, which the server would get in the same command. Beside the
+        // server's package, the other dependencies keep their features, and are not compiled again.
+        let (mut cargo, directory) = self.build_command(DIST);
+        run(cargo.args(["--package=pods-experiments", "--bin=pods-experiments"]))?;
+        Ok(directory.join(DIST).join("pods-experiments"))
     }
 
     /// Returns the path of the eBPF object in the program of a release.
@@ -100,6 +99,9 @@ impl Platform {
             cargo.env(BUILD_EBPF, "require");
         }
         cargo.args(["build", "--locked", "--profile", profile, "--package=pods-api"]);
+        if profile == DIST {
+            cargo.arg("--package=pods-bench");
+        }
         let directory = self.select_target(&mut cargo);
         (cargo, directory)
     }
