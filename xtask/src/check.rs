@@ -28,6 +28,9 @@ const GO_MODULES: [&str; 10] = [
     "xtask/testnode/kubernetes",
 ];
 
+/// The features and the crates that only tests may use.
+const TEST_HELPERS: [&str; 4] = ["testing", "test-util", "pods-api-fake-apiserver", "pods-api-testnode"];
+
 /// Separate workspaces, because they are built for another target, or with other flags.
 const EBPF: &str = "--manifest-path=pods-api-ebpf/Cargo.toml";
 const FUZZ: &str = "--manifest-path=pods-api/fuzz/Cargo.toml";
@@ -51,8 +54,9 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         status(&mut clippy_for_arm64(&["--workspace", "--lib", "--bins", "--tests", "--bench=*"]))?,
         // `--tests` leaves out `system`, even if the same command names it.
         status(&mut clippy_for_arm64(&["--workspace", "--test=*"]))?,
-        // The server without the feature `testing`, as in a release.
-        status(&mut clippy_for_arm64(&["--package=pods-api"]))?,
+        // The server without the feature `testing`, as in a release. tokio keeps its features, so that its
+        // users are not checked again.
+        status(&mut clippy_for_arm64(&["--package=pods-api", "--features=tokio/test-util"]))?,
         // For this machine, because rustup's stable compiler has no `core` for BPF.
         status(&mut clippy(&[EBPF, "--config=profile.dev.panic='abort'"]))?,
         // In these two, `--examples` selects the features of the tests, so that cargo finds the dependencies
@@ -82,6 +86,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
         crate::schema::check()?;
     }
     check_shared_build()?;
+    check_released_programs()?;
     let failed = stages.iter().find(|status| !status.success());
     Ok(failed.map_or(ExitCode::SUCCESS, |status| exit_code(*status)))
 }
@@ -89,11 +94,6 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
 /// Checks that `run`, `test --quick` and `test` give each crate of the server the same features. Otherwise,
 /// cargo compiles the server once for each of them.
 fn check_shared_build() -> Result<()> {
-    let crates = |edges: &str, packages: &[String]| -> Result<BTreeSet<String>> {
-        let mut tree = cargo();
-        tree.args(["tree", "--prefix=none", "--format={p} with [{f}]", edges]).args(packages);
-        Ok(read_output(&mut tree)?.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
-    };
     let server =
         crates("--edges=normal", &["--package=pods-api", crate::run::TEST_FEATURES].map(str::to_owned))?;
     let quick = QUICK_PACKAGES.map(|name| format!("--package={name}"));
@@ -106,6 +106,30 @@ fn check_shared_build() -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Checks that a release has no helper of the tests, and that pods-bench, which is built by the same command,
+/// turns on no feature in the server.
+fn check_released_programs() -> Result<()> {
+    let released =
+        crates("--edges=normal", &["--package=pods-api", "--package=pods-bench"].map(str::to_owned))?;
+    let helpers: Vec<_> = released
+        .iter()
+        .filter(|line| line.split([' ', '[', ',', ']']).any(|word| TEST_HELPERS.contains(&word)))
+        .collect();
+    ensure!(helpers.is_empty(), "a release would contain {helpers:?}; make them dev-dependencies");
+
+    let server = crates("--edges=normal", &["--package=pods-api".to_owned()])?;
+    let different: Vec<_> = server.difference(&released).collect();
+    ensure!(different.is_empty(), "pods-bench turns on more features than the server in {different:?}");
+    Ok(())
+}
+
+/// Returns a line for each crate that these packages depend on, with its features.
+fn crates(edges: &str, packages: &[String]) -> Result<BTreeSet<String>> {
+    let mut tree = cargo();
+    tree.args(["tree", "--prefix=none", "--format={p} with [{f}]", edges]).args(packages);
+    Ok(read_output(&mut tree)?.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect())
 }
 
 fn scripts() -> Result<Vec<String>> {
