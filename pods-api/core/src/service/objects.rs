@@ -65,11 +65,16 @@ impl ListedGrant {
 }
 
 impl Service {
-    /// Returns the grant of a caller that reads a kind.
+    /// Returns the grant of a caller that reads a kind. `is_get` is whether it asks for a single object.
     ///
     /// # Errors
     /// Its rule or entry does not have that resource.
-    pub fn grant_of_objects(&self, caller: &Caller, kind: ObjectKind) -> Result<Arc<Grant>, Refusal> {
+    pub fn grant_of_objects(
+        &self,
+        caller: &Caller,
+        kind: ObjectKind,
+        is_get: bool,
+    ) -> Result<Arc<Grant>, Refusal> {
         let grant = self.grant(caller)?;
         let resource = match kind {
             ObjectKind::Node => ClusterResource::Nodes,
@@ -77,8 +82,9 @@ impl Service {
         };
         if !grant.resources.contains(&resource) {
             let reason = format!("{} (seen as: {})", how_to_allow(caller, grant, resource), caller.peer);
-            // kubectl asks for the namespace of each pod that it does not find, so this must raise no alert.
-            return Err(Refusal::Forbidden(reason));
+            let refusal = Refusal::Forbidden(reason);
+            // kubectl gets the namespace of each pod that it does not find, so a get must raise no alert.
+            return Err(if is_get { refusal } else { self.refuse(caller, refusal) });
         }
         Ok(Arc::clone(grant))
     }

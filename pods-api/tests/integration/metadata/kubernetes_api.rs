@@ -126,7 +126,8 @@ fn rule_must_name_the_resource_and_the_method() {
     }
     assert_eq!(cluster.requests()[0], 0, "a refused request starts no watch");
     let refusals = socket.server.metric("pods_api_requests_rejected_total{reason=\"policy\"}");
-    assert_eq!(refusals, Some(1.0), "only the watch raises an alert");
+    assert_eq!(refusals, Some(2.0), "the watch and the list count, and the get does not");
+    socket.server.wait_for_log("call refused by the access policy");
 }
 
 #[test]

@@ -85,7 +85,7 @@ impl KubernetesApi {
         let RuledObjectRequest { objects: mut request, exact } = request;
         let ObjectRequest { kind, query, not_older_than, .. } = request;
         let is_watch = matches!(query, ObjectQuery::Watch(_));
-        let grant = self.service.grant_of_objects(caller, kind)?;
+        let grant = self.service.grant_of_objects(caller, kind, query == ObjectQuery::Get)?;
         request.visible = VisibleObjects::of(&grant, kind);
         request.is_only_metadata = Form::of_request(headers, Encoding::JsonWithoutTables)? == Form::Metadata;
         if is_watch && asks_for_web_socket(headers) {
