@@ -8,7 +8,7 @@ use http::Response;
 use pods_api_base::util::lock;
 use pods_api_base::wire::Mask;
 use pods_api_core::pod::{ContainerId, Record};
-use pods_api_core::service::{Caller, FoundPod, Lookups, Refusal};
+use pods_api_core::service::{Caller, FoundPod, Lookups, PodReader, Refusal, VisibleFields};
 use serde::Serialize;
 
 use super::answer::{KubernetesApi, RETRY_SOON, json_response};
@@ -28,9 +28,18 @@ const KEPT_MASKS: usize = 8;
 pub(super) struct LookupState {
     /// Each publication wakes it, so only the first lookup that needs it creates it.
     waiting: OnceLock<Arc<Lookups>>,
-    /// The last masks with their texts, the newest first. Agents send the same mask with every lookup, and
-    /// parsing it takes longer than the lookup. Only the thread `http` locks it.
-    masks: Mutex<VecDeque<(Box<str>, Mask)>>,
+    /// The last masks, the newest first. Agents send the same mask with every lookup, and compiling it takes
+    /// longer than the lookup. Only the thread `http` locks it.
+    masks: Mutex<VecDeque<KeptMask>>,
+}
+
+#[derive(Debug)]
+struct KeptMask {
+    text: Box<str>,
+    /// All that the caller may see.
+    allowed: VisibleFields,
+    /// The part of it that `text` selects.
+    fields: VisibleFields,
 }
 
 /// The members of an answer beside the pod. They have the same names in the JSON of `pods-api lookup`.
@@ -59,7 +68,7 @@ impl KubernetesApi {
         }
 
         let reader = self.service.reader(caller)?;
-        let fields = reader.fields(&self.lookups.mask(&query.fields)?);
+        let fields = self.lookups.fields(reader, &query.fields)?;
         let found = match reader.answer_at_once(&query.key, &fields) {
             Some(answer) => answer,
             // In a box, so that other requests do not need the memory of this future.
@@ -105,21 +114,23 @@ impl KubernetesApi {
 }
 
 impl LookupState {
-    /// Parses a field mask, unless it is one of the last ones.
-    fn mask(&self, text: &str) -> Result<Mask, KubernetesStatus> {
+    /// Returns the fields of a mask that the caller may see. Compiles them unless they are among the last.
+    fn fields(&self, reader: PodReader<'_>, text: &str) -> Result<VisibleFields, KubernetesStatus> {
+        let allowed = reader.fields(&Mask::All);
         if text.is_empty() {
-            return Ok(Mask::All);
+            return Ok(allowed);
         }
         let mut masks = lock(&self.masks);
-        if let Some((_, mask)) = masks.iter().find(|(known, _)| **known == *text) {
-            return Ok(mask.clone());
+        if let Some(kept) = masks.iter().find(|kept| *kept.text == *text && kept.allowed == allowed) {
+            return Ok(kept.fields.clone());
         }
 
         let mask = Mask::parse(text)
             .map_err(|error| KubernetesStatus::bad_request(format!("fields: invalid field mask: {error}")))?;
+        let fields = reader.fields(&mask);
         masks.truncate(KEPT_MASKS - 1);
-        masks.push_front((text.into(), mask.clone()));
-        Ok(mask)
+        masks.push_front(KeptMask { text: text.into(), allowed, fields: fields.clone() });
+        Ok(fields)
     }
 }
 
