@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
-use pods_api_testnode::{Component, Image, Options, TEST_IMAGE, TestNode};
+use pods_api_testnode::{Component, Image, Options, TEST_IMAGE, TestNode, Version};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -34,8 +34,12 @@ struct Watch {
 
 impl Installation {
     fn start() -> Option<Self> {
+        Self::start_with(Version::Newest)
+    }
+
+    fn start_with(version: Version) -> Option<Self> {
         // The kubelet's Pods API would tell the server about pods in an outage.
-        let options = Options { kubelet_pods_api: false, ..Options::default() };
+        let options = Options { version, kubelet_pods_api: false, ..Options::default() };
         let node = super::start(options).filter(|_| chart::has_helm())?;
         deployed::load_image(&node);
         load_image(&node);
@@ -242,6 +246,24 @@ fn root_agent_that_is_installed_with_its_entry_never_gets_the_environment() {
     installation.set(&entry("agent"));
     installation.run("kubectl logs -n monitoring agent | grep '\"shop\"'");
     assert!(!installation.run("kubectl logs -n monitoring agent").contains(PASSWORD));
+}
+
+#[test]
+fn root_needs_no_entry_at_the_kubelets_path_on_the_oldest_kubernetes() {
+    const KUBELET_DIRECTORY: &str = "/var/lib/kubelet/pods-api";
+    let Some(installation) = Installation::start_with(Version::Oldest) else { return };
+    installation.install(&[], &[]);
+    let mut spec = spec("client", 0, "sleep infinity");
+    let mount = json!({"name": "kubelet", "mountPath": KUBELET_DIRECTORY});
+    spec["containers"][0]["volumeMounts"].as_array_mut().unwrap().push(mount);
+    let volume = json!({"name": "kubelet", "hostPath": {"path": KUBELET_DIRECTORY}});
+    spec["volumes"].as_array_mut().unwrap().push(volume);
+    let overrides = json!({"spec": spec});
+    installation.run(&format!("kubectl run -n monitoring client --image={IMAGE} --overrides='{overrides}'"));
+
+    let list = format!("pods-api get pods -A --output=json --socket={KUBELET_DIRECTORY}/pods-api.sock");
+    installation.run(&format!("kubectl exec -n monitoring client -- {list} | grep {PASSWORD}"));
+    installation.expect_denial("client", "monitoring/default has no entry");
 }
 
 #[test]
