@@ -74,6 +74,9 @@ spec:
             # Root in a pod with one of these service accounts counts as root of the node, as in a second server's pod.
             - name: PODS_API_OWN_ACCOUNTS
               value: kube-system/pods-api,kube-system/pods-api-narrow
+            # Keeps the filter if a patch replaces `args`.
+            - name: PODS_API_SECCOMP
+              value: "true"
           # For the probes. The image sets PODS_API_ADMIN to 127.0.0.1:9477.
           # If you change that port, change this one, too.
           ports:

@@ -46,6 +46,8 @@ spec:
             {{- include "pods-api.commonEnv" . | nindent 12 }}
             - name: PODS_API_OWN_ACCOUNTS
               value: "{{ .Release.Namespace }}/pods-api,{{ .Release.Namespace }}/pods-api-narrow"
+            - name: PODS_API_SECCOMP
+              value: "true"
             - name: PODS_API_CHART_ACCOUNTS
               value: {{ include "pods-api.accountsValue" . | quote }}
             {{- with include "pods-api.socketMode" . }}
