@@ -87,7 +87,7 @@ groups:
             The new servers do not become ready, or crash. kubectl get pods shows which. Roll back soon: the first nodes
             of the rollout have no server, or keep their old one only until they reboot.
       - alert: PodsApiClientRefused
-        expr: increase(pods_api_requests_rejected_total{job="pods-api", reason!~"policy|rate_limit|certificate|token"}[10m]) > 0
+        expr: increase(pods_api_requests_rejected_total{job="pods-api", reason!~"policy|retry|rate_limit|certificate|token"}[10m]) > 0
         labels: {severity: warning}
         annotations:
           runbook: docs/troubleshooting.md#podsapiclientrefused
@@ -96,7 +96,7 @@ groups:
       # An agent whose entry is on its way, a load test, a burst of lookups or a port scanner causes these for a moment. So
       # they must recur for five minutes.
       - alert: PodsApiClientRefused
-        expr: increase(pods_api_requests_rejected_total{job="pods-api", reason=~"policy|rate_limit|certificate|token"}[10m]) > 0
+        expr: increase(pods_api_requests_rejected_total{job="pods-api", reason=~"policy|retry|rate_limit|certificate|token"}[10m]) > 0
         for: 15m
         labels: {severity: warning, recurring: "true"}
         annotations:

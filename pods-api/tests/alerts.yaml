@@ -132,6 +132,7 @@ tests:
       - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="rate_limit"}', values: '0 0 5000 9000+0x27'}
       - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="certificate"}', values: '0 0 3+0x28'}
       - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="policy"}', values: '0 0 2 6 8+0x26'}
+      - {series: 'pods_api_requests_rejected_total{job="pods-api", reason="retry"}', values: '0 0 2+0x28'}
       - {series: 'kubelet_pod_watch_events_dropped_total{job="pods-api"}', values: '0 0 1+0x28'}
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[30m])

@@ -7,7 +7,8 @@ use super::entry::Entry;
 use super::grant::Grant;
 use super::usage::UsageMeter;
 
-/// The policy's decision about a caller. Only a change of the entries can outdate it.
+/// The policy's decision about a caller. Unless it is provisional, only a change of the entries can outdate
+/// it.
 #[derive(Debug, Clone)]
 pub struct Decision {
     /// What the caller may do. `None` if nothing admits it.
@@ -16,6 +17,9 @@ pub struct Decision {
     pub(crate) meter: UsageMeter,
     /// `None` if no entry can ever apply to the caller.
     pub(super) binding: Option<Binding>,
+    /// Whether a rule was passed over because the server lacks the caller's pod. Root of the node does not
+    /// wait for that pod, but the rule must apply once it has arrived.
+    pub(crate) is_provisional: bool,
 }
 
 /// What the entries said about a caller in a pod.

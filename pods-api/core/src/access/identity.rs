@@ -26,6 +26,11 @@ pub trait Identify: std::fmt::Debug + Send + Sync {
     fn has_peer_its_pid(&self, _socket: BorrowedFd<'_>) -> bool {
         false
     }
+
+    /// Whether a process is in the PID namespace of the server. `None` if that cannot be read.
+    fn shares_pid_namespace(&self, _pid: Pid) -> Option<bool> {
+        None
+    }
 }
 
 /// Where a process runs.

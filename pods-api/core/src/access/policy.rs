@@ -126,6 +126,11 @@ impl Policy {
             return Err(Undecided::DeniedForNow);
         }
 
+        let lacks_pod = matches!(place, Place::Pod(PodOfCaller { account: None, .. }));
+        let needs_pod =
+            |rule: &Rule| matches!(rule.subject, Subject::Namespace(_) | Subject::ServiceAccount(_));
+        let is_provisional = lacks_pod && self.rules[..position.unwrap_or_default()].iter().any(needs_pod);
+
         let entries = self.entries.load();
         let rule = position.map(|position| &self.rules[position]);
         let follows_entries =
@@ -148,7 +153,7 @@ impl Policy {
             (None, Some(position)) => (Some(&self.rules[position].grant), &self.usage_of_rules[position]),
             (None, None) => (None, &*self.usage_of_others),
         };
-        Ok(Decision { grant: grant.cloned(), meter: usage.meter().clone(), binding })
+        Ok(Decision { grant: grant.cloned(), meter: usage.meter().clone(), binding, is_provisional })
     }
 
     /// Whether the entries now say something else about a caller than when the policy decided.

@@ -7,7 +7,7 @@ use pods_api_base::wire::varint::last_field;
 
 use super::denial::Denial;
 use crate::access::{Decision, Grant, Peer, PeerKey, Policy, Share, Undecided};
-use crate::pod::PodStore;
+use crate::pod::{PodStore, Snapshot};
 
 /// The caller of a connection. It stores the policy's decision as soon as there is one, which for most
 /// callers is at once. Later calls only read it. If a change of the entries outdates it, the connection ends.
@@ -20,6 +20,8 @@ pub struct Caller {
     /// The connection's thread or the control thread sets it, whichever decides first. The entries change on
     /// the control thread, so neither stores an outdated decision after the connection has checked it.
     decision: OnceLock<Decision>,
+    /// Stands in for `decision` while that would be provisional.
+    provisional: OnceLock<Decision>,
     is_admitted_by_label: bool,
     /// The first lookup of a process sets it, because it never changes.
     has_host_pid: OnceLock<bool>,
@@ -31,6 +33,7 @@ impl Caller {
             peer,
             share,
             decision: OnceLock::new(),
+            provisional: OnceLock::new(),
             is_admitted_by_label: false,
             has_host_pid: OnceLock::new(),
         }
@@ -60,8 +63,13 @@ impl Caller {
         if let Some(decision) = self.decision.get() {
             return Ok(decision);
         }
-        let decision = policy.decide(&self.peer, &store.load())?;
-        Ok(self.decision.get_or_init(|| decision))
+        self.decide_with(policy, &store.load())
+    }
+
+    fn decide_with(&self, policy: &Policy, pods: &Snapshot) -> Result<&Decision, Undecided> {
+        let decision = policy.decide(&self.peer, pods)?;
+        let stored = if decision.is_provisional { &self.provisional } else { &self.decision };
+        Ok(stored.get_or_init(|| decision))
     }
 
     /// Whether the caller has the process IDs of the server, as far as its pod tells. `None` while the server
@@ -80,7 +88,7 @@ impl Caller {
 
     /// The stored decision.
     pub(super) fn decision(&self) -> Option<&Decision> {
-        self.decision.get()
+        self.decision.get().or_else(|| self.provisional.get())
     }
 }
 
@@ -101,6 +109,25 @@ pub(super) fn is_same_program(one: &Peer, other: &Peer) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::Identity;
+    use crate::pod::testing::{PodSketch, snapshot_of};
+
+    #[test]
+    fn rule_about_a_static_pod_applies_once_that_pod_has_arrived() {
+        const UID: &str = "0123456789abcdef0123456789abcdef";
+        let rules = ["namespace=kube-system,profile=redacted", "uid=0"];
+        let policy = Policy::new(rules.iter().map(|rule| rule.parse().unwrap()).collect());
+        let identity = Identity::Pod { uid: UID.into(), container: None };
+        let caller = Caller::new(Peer { identity, ..Peer::unknown(0, 0) }, Share::alone());
+        let rule = |pods: &[PodSketch]| {
+            let decision = caller.decide_with(&policy, &snapshot_of(pods)).unwrap();
+            decision.grant.as_ref().unwrap().rule.to_string()
+        };
+
+        assert_eq!(rule(&[]), rules[1]);
+        assert_eq!(rule(&[PodSketch::new(UID).namespace("kube-system")]), rules[0]);
+        assert!(!caller.decision().unwrap().is_provisional);
+    }
 
     #[test]
     fn program_is_the_pod_or_the_executable_and_the_user() {

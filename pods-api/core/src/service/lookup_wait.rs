@@ -66,7 +66,8 @@ impl PodReader<'_> {
     /// Checks that a process ID means the same process to the caller and to the server.
     fn require_node_pids(&self, key: &LookupKey) -> Result<(), LookupError> {
         let LookupKey::Process(_) = key else { return Ok(()) };
-        match self.caller.has_node_pids(&self.service.policy, &self.service.store) {
+        let by_process = || self.service.identify.shares_pid_namespace(self.caller.peer.pid?);
+        match self.caller.has_node_pids(&self.service.policy, &self.service.store).or_else(by_process) {
             Some(true) => Ok(()),
             Some(false) => Err(LookupError::Final(Refusal::OtherPidNamespace)),
             None => Err(LookupError::NotYet(Refusal::UnknownPod(

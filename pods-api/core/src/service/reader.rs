@@ -62,8 +62,7 @@ pub struct WatchRequest {
 }
 
 impl<'a> PodReader<'a> {
-    /// Returns the fields of `wanted` that the caller may see. The result stays valid for the caller's later
-    /// calls.
+    /// Returns the fields of `wanted` that the caller may see.
     #[must_use]
     pub fn fields(&self, wanted: &Mask) -> VisibleFields {
         VisibleFields(wanted.intersection(&self.grant.visible_fields))

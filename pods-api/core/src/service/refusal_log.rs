@@ -43,6 +43,8 @@ pub struct DeniedPod {
 pub enum RefusalReason {
     /// The policy does not allow the call.
     Policy,
+    /// The decision depends on a pod that the server lacks, so the caller is asked to retry.
+    Retry,
     /// The caller calls too often.
     RateLimit,
     /// The caller, or all callers together, have reached the limit of memory or of connections.
@@ -55,13 +57,15 @@ pub enum RefusalReason {
 
 impl RefusalReason {
     /// Every reason.
-    pub const ALL: [Self; 5] = [Self::Policy, Self::RateLimit, Self::Share, Self::Certificate, Self::Token];
+    pub const ALL: [Self; 6] =
+        [Self::Policy, Self::Retry, Self::RateLimit, Self::Share, Self::Certificate, Self::Token];
 
     /// The reason in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Policy => "policy",
+            Self::Retry => "retry",
             Self::RateLimit => "rate_limit",
             Self::Share => "share",
             Self::Certificate => "certificate",
@@ -154,6 +158,7 @@ impl RefusalLog {
 
     /// Logs that a caller was asked to retry, at most once a minute.
     pub(super) fn log_retry(&self, peer: &Peer, reason: &dyn Display) {
+        self.count(RefusalReason::Retry);
         let Some(more) = self.retrying.register(peer.key(), Instant::now()) else { return };
         info!(
             reason = shortened(reason),

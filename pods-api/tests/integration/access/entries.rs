@@ -204,6 +204,7 @@ fn new_pod_is_asked_to_retry_and_its_lookup_waits_for_it() {
     let early = node.list(&server, THIRD).unwrap_err();
     assert!(early.contains("not known to this server yet"), "{early}");
     assert_eq!(server.metric(r#"pods_api_requests_rejected_total{reason="policy"}"#), Some(0.0));
+    assert!(server.metric(r#"pods_api_requests_rejected_total{reason="retry"}"#) > Some(0.0));
 
     let wait = ["lookup", "--uid", FIRST, "--wait=60s", "--output=name"];
     let over_http = |pod| node.http(&server, pod, &format!("/lookup?uid={FIRST}&wait=60s"));
@@ -254,6 +255,21 @@ fn process_is_looked_up_only_with_host_pid_or_on_request() {
         let answer = node.http(&server, pod, &format!("/lookup?pid={pid}&node-pid={is_of_node}"));
         assert!(answer.contains(expected), "{answer}");
     }
+}
+
+#[test]
+fn caller_whose_pod_is_missing_looks_up_the_processes_that_it_sees() {
+    if !has_cgroups() {
+        return;
+    }
+    let node = Node::new();
+    let server = node.setup().arguments(&[&node.cgroups.argument(), "--allow=uid=0"]).start();
+    let process = ChildGuard(Command::new("sleep").arg("600").spawn().unwrap());
+    let pid = process.0.id().to_string();
+    fs::write(node.cgroup(SECOND).join("cgroup.procs"), &pid).unwrap();
+
+    let answer = node.run(&server, THIRD, &["lookup", "--pid", &pid, "--wait=10s"]).unwrap();
+    assert!(answer.contains("second"), "{answer}");
 }
 
 #[test]

@@ -10,7 +10,17 @@ use crate::service::{PodReader, Selection, VisibleFields};
 /// The last mask that a connection has received, as sent and parsed. Agents send the same mask with every
 /// call, and parsing it takes longer than a GetPod.
 #[derive(Debug, Default)]
-pub(super) struct LastMask(Option<(MaskEncoding, Box<[u8]>, VisibleFields)>);
+pub(super) struct LastMask(Option<ParsedMask>);
+
+#[derive(Debug)]
+struct ParsedMask {
+    encoding: MaskEncoding,
+    value: Box<[u8]>,
+    /// All that the caller could see. A provisional decision about it can be followed by a stricter one.
+    allowed: VisibleFields,
+    /// The part of it that `value` selects.
+    fields: VisibleFields,
+}
 
 /// How a client has sent a mask. The same bytes, such as `spec`, can be both a path and base64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,16 +117,18 @@ impl LastMask {
         reader: PodReader<'_>,
         parse: impl FnOnce(&[u8]) -> Result<Mask, String>,
     ) -> Result<VisibleFields, Status> {
-        if let Some((known_encoding, known, fields)) = &self.0
-            && *known_encoding == encoding
-            && **known == *value
+        let allowed = reader.fields(&Mask::All);
+        if let Some(last) = &self.0
+            && last.encoding == encoding
+            && *last.value == *value
+            && last.allowed == allowed
         {
-            return Ok(fields.clone());
+            return Ok(last.fields.clone());
         }
         let mask = parse(value)
             .map_err(|reason| Status::invalid_argument(format!("invalid field mask: {reason}")))?;
         let fields = reader.fields(&mask);
-        self.0 = Some((encoding, value.into(), fields.clone()));
+        self.0 = Some(ParsedMask { encoding, value: value.into(), allowed, fields: fields.clone() });
         Ok(fields)
     }
 }

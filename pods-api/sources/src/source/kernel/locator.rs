@@ -353,6 +353,14 @@ impl Identify for Locator {
     fn has_peer_its_pid(&self, socket: BorrowedFd<'_>) -> bool {
         self.view.processes.as_ref().is_some_and(|processes| processes.has_peer_its_pid(socket))
     }
+
+    fn shares_pid_namespace(&self, pid: Pid) -> Option<bool> {
+        let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
+        // The line has the ID in the namespace of `/proc`, and then that in each deeper one.
+        let status = String::from_utf8_lossy(&status);
+        let ids = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
+        Some(ids.split_whitespace().count() == 1)
+    }
 }
 
 impl Locate for Locator {
