@@ -321,6 +321,13 @@ impl CachedObjects {
         })
     }
 
+    /// Whether the cache or its history has a state of an object with exactly this version.
+    pub(super) fn has_state(&self, name: &str, version: Revision) -> bool {
+        let replaced = self.history.iter().filter_map(|change| change.before.as_ref());
+        let mut states = self.objects.get(name).into_iter().chain(replaced);
+        states.any(|object| *object.name == *name && object.version == version.0)
+    }
+
     /// Returns the last version at which an object is known to be as it was at `version`.
     ///
     /// A get returns the version of the object's last change, which can be far older than the history. A watch

@@ -164,6 +164,11 @@ impl ObjectCache {
         self.cached.borrow().version
     }
 
+    /// Whether an object has or recently had exactly this version, as a get returns it.
+    pub fn has_state(&self, name: &str, version: Revision) -> bool {
+        self.cached.borrow().has_state(name, version)
+    }
+
     pub fn contains(&self, name: &str) -> bool {
         self.cached.borrow().objects.contains_key(name)
     }

@@ -245,6 +245,20 @@ fn watch_begins_at_the_version_of_a_get_without_a_list() {
 }
 
 #[test]
+fn watch_of_one_namespace_expires_at_the_version_of_a_list_that_may_have_hidden_it() {
+    let cluster = Cluster::new();
+    cluster.api_server.cluster().add_namespace("newest");
+    let shop = "/api/v1/namespaces?fieldSelector=metadata.name%3Dshop";
+    let list = Socket::start(&cluster, &format!("{BOTH},namespaces=newest"), &[]).get(shop).json();
+    assert_eq!(list["items"], json!([]));
+
+    let socket = Socket::start(&cluster, BOTH, &[]);
+    let version = list["metadata"]["resourceVersion"].as_str().unwrap();
+    let mut watch = socket.get(&format!("{shop}&watch=1&resourceVersion={version}"));
+    assert_eq!(watch.event().unwrap().1["code"], 410);
+}
+
+#[test]
 fn watches_count_in_the_share() {
     let cluster = Cluster::new();
     let socket = Socket::start(&cluster, BOTH, &["--max-watchers=4"]);

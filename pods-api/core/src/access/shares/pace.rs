@@ -15,12 +15,16 @@ use std::time::Duration;
 
 use pods_api_base::util::lock;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::{Resource, Share, Taken};
 
 /// For how long a caller can begin further work. Changing turns costs a system call and some microseconds.
 const TURN: Duration = Duration::from_millis(1);
+
+/// How often a waiting answer looks for room. Only the caller's own parts notify it, but other callers and
+/// gRPC return bytes, too.
+const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Counts how often a thread has had nothing to do. Only that thread uses it.
 #[derive(Debug, Clone, Default)]
@@ -102,7 +106,7 @@ impl Share {
             if self.has_room_for_part() {
                 return;
             }
-            part_is_read.await;
+            let _ = timeout(ROOM_INTERVAL, part_is_read).await;
         }
     }
 
@@ -146,12 +150,12 @@ mod tests {
         assert!(share.has_turn(&idle));
     }
 
-    #[test]
-    fn caller_that_reads_gets_one_part_at_a_time_while_others_have_used_up_the_limit() {
+    #[tokio::test(start_paused = true)]
+    async fn caller_that_reads_gets_one_part_at_a_time_while_others_have_used_up_the_limit() {
         let limits = ResourceLimits { bytes: 1000, ..ResourceLimits::default() };
         let shares = Shares::new(limits, RateConfig::default());
         let of = |uid| shares.of(&PeerKey::User(uid));
-        let _unread = [1, 2, 3, 4].map(|uid| of(uid).count_part(Resource::Bytes, 250));
+        let unread = [1, 2, 3, 4].map(|uid| of(uid).count_part(Resource::Bytes, 250));
         assert!(!of(1).has_room_for_part());
 
         let reader = of(5);
@@ -161,5 +165,12 @@ mod tests {
         assert!(room.as_mut().now_or_never().is_none());
         drop(part);
         assert!(room.now_or_never().is_some());
+
+        // The wait also ends when the others return their bytes.
+        let _part = reader.count_part(Resource::Bytes, 1);
+        let mut room = Box::pin(reader.until_room_for_part());
+        assert!(room.as_mut().now_or_never().is_none());
+        drop(unread);
+        timeout(2 * ROOM_INTERVAL, room).await.unwrap();
     }
 }

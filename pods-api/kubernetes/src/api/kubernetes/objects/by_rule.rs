@@ -108,8 +108,10 @@ impl KubernetesApi {
         // from this server, so a newer one is of another cluster, or was lost in a crash.
         let is_ahead = not_older_than > wanted.cache().version();
         let resumes = matches!(query, ObjectQuery::Watch(WatchParameters { start: StartAt::After(_), .. }));
-        // Each grant that shows an object shows the same of it. So only a watch of several needs a list.
-        let needs_list = resumes && request.visible_name().is_none();
+        // Each grant that shows an object shows the same of it, so a client that has the object needs no list.
+        // Any other version of a namespace can be that of a list under a grant which hid it.
+        let has_object = |name| kind == ObjectKind::Node || wanted.cache().has_state(name, not_older_than);
+        let needs_list = resumes && !request.visible_name().is_some_and(has_object);
         let is_expired = is_ahead || (needs_list && !self.listed_grants.contains(&self.service, &grant));
         let body = match request.read(wanted.cache(), self.list_client(caller)) {
             Err(NotCached::List) => return Err(not_listed(&wanted, has_details)),
