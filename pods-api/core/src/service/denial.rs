@@ -33,7 +33,9 @@ impl Denial {
     pub(super) fn refusal(&self, policy: &Policy, caller: &Caller, pods: &Snapshot) -> Refusal {
         let peer = &caller.peer;
         let reason = match self {
-            Self::NoRule | Self::Undecided(_) if peer.uid == 0 && !peer.is_known() => UNKNOWN_ROOT.to_owned(),
+            Self::NoRule | Self::Undecided(Undecided::Entries) if peer.uid == 0 && !peer.is_known() => {
+                UNKNOWN_ROOT.to_owned()
+            }
             Self::NoRule | Self::Undecided(Undecided::DeniedForNow) => {
                 let advice = how_to_admit(policy, &policy.narrowest_subject(peer, pods));
                 format!("no --allow rule matches this caller{advice}")

@@ -288,7 +288,7 @@ fn pod_cannot_avoid_its_rule_by_ending_the_process_that_connected() {
         let mut calls = CallClient::over(connection);
         let (code, message) = calls.list("v1alpha1.Pods", &[]).unwrap_err();
         assert!(
-            code == Code::PermissionDenied && message.contains("runs on the host or in a pod"),
+            code == Code::PermissionDenied && message.contains("whether this caller runs in a pod"),
             "{message}"
         );
         assert!(
