@@ -108,30 +108,31 @@ fn slow_list_is_whole_unless_it_keeps_more_than_the_limit() {
     };
     let streaming =
         "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
-    for (limit, is_whole) in [("256MiB", true), ("1MiB", false)] {
-        let mut setup = setup().argument(&format!("--max-pinned-bytes={limit}"));
+    // The smaller limit has room for the unread parts of both lists, but not for the old state of `web`.
+    for (limit, is_whole) in [("256MiB", true), ("3MiB", false)] {
+        let mut setup = setup().arguments(&[&format!("--max-pinned-bytes={limit}"), "--caller-share=100"]);
         // These pods fill the buffers of the connection.
-        for index in 0..3 {
-            let uid = format!("{}f{index}", &OTHER[..OTHER.len() - 2]);
+        for index in 0..12 {
+            let uid = format!("{}f{index:x}", &OTHER[..OTHER.len() - 2]);
             let name = format!("db-{index}");
-            setup = setup.manifest(&format!("{name}.json"), &large(&uid, &name, 0, 2 << 20));
+            setup = setup.manifest(&format!("{name}.json"), &large(&uid, &name, 0, 512 << 10));
         }
-        let server = setup.manifest("web.json", &large(WEB, "web", 0, 1 << 20)).start();
+        let server = setup.manifest("web.json", &large(WEB, "web", 0, 3 << 20)).start();
         let socket = server.kubernetes_socket();
         let slow = get(&socket, "/api/v1/pods");
         let mut streamed = get(&socket, &format!("/api/v1/pods{streaming}"));
         let mut watch = get(&socket, "/api/v1/pods?watch=1&fieldSelector=metadata.name%3Dweb-node-1");
         assert_eq!(watch.event_of("web-node-1"), "ADDED");
-        for generation in 1..=10 {
-            server.write_manifest("web.json", &large(WEB, "web", generation, 1 << 20));
+        for generation in 1..=3 {
+            server.write_manifest("web.json", &large(WEB, "web", generation, 3 << 20));
             assert_eq!(watch.event_of("web-node-1"), "MODIFIED");
         }
 
         if is_whole {
-            assert_eq!(slow.json()["items"][3]["metadata"]["labels"]["note"], "g0");
-            let events = [(); 5].map(|()| streamed.event().unwrap());
-            assert_eq!(events[3].1["metadata"]["labels"]["note"], "g0", "{}", events[3].0);
-            assert_eq!(events[4].0, "BOOKMARK");
+            assert_eq!(slow.json()["items"][12]["metadata"]["labels"]["note"], "g0");
+            let events = [(); 14].map(|()| streamed.event().unwrap());
+            assert_eq!(events[12].1["metadata"]["labels"]["note"], "g0", "{}", events[12].0);
+            assert_eq!(events[13].0, "BOOKMARK");
         } else {
             server.wait_for_log("a list broke off");
             eventually("both lists to break off", TIMEOUT, || {
