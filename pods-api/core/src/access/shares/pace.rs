@@ -22,6 +22,9 @@ use super::{Resource, Share, Taken};
 /// For how long a caller can begin further work. Changing turns costs a system call and some microseconds.
 const TURN: Duration = Duration::from_millis(1);
 
+/// A task that is no longer polled keeps its place in the queue. After this time, the others pass it.
+const MAX_QUEUE_WAIT: Duration = Duration::from_secs(5);
+
 /// How often a waiting answer looks for room. Only the caller's own parts notify it, but other callers and
 /// gRPC return bytes, too.
 const ROOM_INTERVAL: Duration = Duration::from_millis(100);
@@ -83,7 +86,7 @@ impl Share {
 
     /// Waits until the thread may work for the caller.
     pub async fn until_turn(&self, idle: &IdleCount) {
-        let _first_in_queue = self.pace.queue.lock().await;
+        let _first_in_queue = timeout(MAX_QUEUE_WAIT, self.pace.queue.lock()).await;
         if !self.has_turn(idle) {
             tokio::task::yield_now().await;
             *lock(&self.pace.turn) = Some(Turn::begin(idle));
@@ -148,6 +151,17 @@ mod tests {
         tokio::time::advance(TURN).await;
         idle.increment();
         assert!(share.has_turn(&idle));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn task_that_is_no_longer_polled_does_not_block_its_caller() {
+        let (share, idle) = (Share::alone(), IdleCount::default());
+        assert!(share.has_turn(&idle));
+        tokio::time::advance(TURN).await;
+        let mut abandoned = Box::pin(share.until_turn(&idle));
+        assert!(abandoned.as_mut().now_or_never().is_none());
+
+        timeout(2 * MAX_QUEUE_WAIT, share.until_turn(&idle)).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

@@ -104,6 +104,7 @@ async fn rejection_is_about_one_token() {
         };
         check(&mut node).await;
         assert_eq!((revoked_watch.within(5).await, watch.within(600).await), ("ends", "stays"));
+        drop(watch);
         node.server.set_unreachable(true);
         node.restart().await;
         check(&mut node).await;
