@@ -150,14 +150,9 @@ pub(super) fn install_promtool() -> Result<()> {
     })
 }
 
-/// The directory in which its test expects vmagent.
-pub(super) fn vmagent() -> PathBuf {
-    clients_directory().join("vmagent")
-}
-
 /// Only unpacks Debian's package, because its installation would start a service.
 pub(super) fn install_vmagent() -> Result<()> {
-    cache::keep(&vmagent(), |work, programs| {
+    cache::keep(&slow_tools::vmagent(), |work, programs| {
         let unpacked = work.join("unpacked");
         Release::fetch("bookworm", architecture(), work)?.unpack(&["victoria-metrics"], &unpacked)?;
         fs::rename(unpacked.join("usr/bin/vmagent"), programs.join("vmagent")).context("moving vmagent")

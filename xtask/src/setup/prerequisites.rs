@@ -282,7 +282,7 @@ pub(super) const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         description: "vmagent, for the test of released agents",
         purposes: &[Purpose::Test],
-        is_present: || clients::vmagent().is_dir(),
+        is_present: || slow_tools::vmagent().is_dir(),
         seconds: 10,
         installation: Installation::Other(clients::install_vmagent),
     },

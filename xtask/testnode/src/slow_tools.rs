@@ -24,6 +24,12 @@ pub fn stern() -> PathBuf {
     clients_directory().join("stern")
 }
 
+/// The directory with vmagent.
+pub fn vmagent() -> PathBuf {
+    assert_slow_tier("vmagent");
+    clients_directory().join("vmagent")
+}
+
 /// The library that shifts the clock of a process.
 pub fn libfaketime() -> PathBuf {
     assert_slow_tier("libfaketime");

@@ -209,8 +209,11 @@ impl Agents {
 /// The program of each of the [`RECIPES`]. `None` if one is missing.
 fn find_programs() -> Option<[PathBuf; 3]> {
     let processor = Clients::Twins.find()?.join("k8sattributes");
-    let programs =
-        [installed().join("prometheus/bin/prometheus"), installed().join("vmagent/vmagent"), processor];
+    let programs = [
+        installed().join("prometheus/bin/prometheus"),
+        pods_api_testnode::slow_tools::vmagent().join("vmagent"),
+        processor,
+    ];
     if !programs.iter().all(|program| program.exists()) {
         cannot_run("Prometheus or vmagent is missing");
         return None;
