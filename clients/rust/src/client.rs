@@ -48,7 +48,7 @@ pub enum Key<'a> {
     /// An address that the pod has now.
     Ip(IpAddr),
     /// Like [`Key::Ip`], but if no pod has the address, finds the one that has released it last, with
-    /// [`Match::address_released`]. Use it for a late packet, and never to decide who a caller is.
+    /// [`Match::is_address_released`]. Use it for a late packet, and never to decide who a caller is.
     IpOrFormerOwner(IpAddr),
 }
 
