@@ -21,10 +21,10 @@ pub trait Identify: std::fmt::Debug + Send + Sync {
         None
     }
 
-    /// Whether the process that connected a UNIX socket certainly still has its ID. If so, everything that
-    /// was read by this ID until now is about that process.
-    fn has_peer_its_pid(&self, _socket: BorrowedFd<'_>) -> bool {
-        false
+    /// Whether the process that connected a UNIX socket still has its ID. If so, everything that was read by
+    /// this ID until now is about that process. `None` if the kernel cannot be asked.
+    fn has_peer_its_pid(&self, _socket: BorrowedFd<'_>) -> Option<bool> {
+        None
     }
 
     /// Whether a process is in the PID namespace of the server. `None` if that cannot be read.

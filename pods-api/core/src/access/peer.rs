@@ -7,9 +7,9 @@
 //! The kernel can reuse a process ID. So what is read by process ID counts only if the peer still has its ID
 //! afterwards. An eBPF program proves that, or a pidfd of the peer (SO_PEERPIDFD, from Linux 6.5 on).
 //!
-//! Root needs no such proof, because older kernels would otherwise serve nobody. To pass for another process, it
-//! would have to exit and let that one get its ID before the server has read `/proc`. No accident does that, and
-//! an entry does not stop a hostile root anyway.
+//! Where neither exists, root needs no proof, because such a node would otherwise serve nobody. To pass for
+//! another process, it would have to exit and let that one get its ID before the server has read `/proc`. No
+//! accident does that, and an entry does not stop a hostile root anyway.
 //!
 //! Unsafe: rustix reads credentials into a type whose process ID cannot be 0, but the kernel reports 0 for a
 //! process of another PID namespace. And rustix supports neither SO_PEERPIDFD nor SO_PEERGROUPS. So this
@@ -109,7 +109,7 @@ impl Peer {
 
         if let Some(identity) = identify.identify_in_kernel(socket, pid) {
             // The executable is read by process ID, so it counts only if the peer has that ID afterwards.
-            let executable = executable(pid).filter(|_| identify.has_peer_its_pid(socket));
+            let executable = executable(pid).filter(|_| identify.has_peer_its_pid(socket) == Some(true));
             return Self { identity, executable, ..peer };
         }
 
@@ -246,7 +246,15 @@ impl fmt::Display for Peer {
 fn find_process(socket: BorrowedFd<'_>, pid: Pid, identify: &dyn Identify) -> Option<Process> {
     match read_pidfd(socket) {
         Ok(pidfd) => Some(Process::new(pid, pidfd)),
-        Err(Errno::NOPROTOOPT) => Process::find(pid, || identify.has_peer_its_pid(socket)),
+        Err(Errno::NOPROTOOPT) => {
+            let mut has_its_pid = None;
+            let process = Process::find(pid, || {
+                has_its_pid = identify.has_peer_its_pid(socket);
+                has_its_pid == Some(true)
+            });
+            // Root needs no proof, but must not pass for a process that is known to be another one.
+            if has_its_pid == Some(false) { None } else { process }
+        }
         // Already gone and waited for, or we are out of descriptors.
         Err(_) => None,
     }

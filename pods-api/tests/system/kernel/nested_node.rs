@@ -34,7 +34,7 @@ fn node_in_a_container_gets_only_its_own_events_with_its_own_pids() {
 
         // The process that ends has a PID namespace below that of the node, as in a pod.
         let script = r#"/usr/bin/unshare --pid sh -c '/bin/true & echo $! >"$0.pid"; wait' "$1" &&
-            "$0" lookup --socket "$1" --pid "$(cat "$1.pid")" && "$0" whoami --socket "$1" -o json"#;
+            "$0" lookup --socket "$1" --node-pid --pid "$(cat "$1.pid")" && "$0" whoami --socket "$1" -o json"#;
         let first = fs::read_to_string(format!("/proc/{0}/task/{0}/children", server.pid())).unwrap();
         let mut enter = Command::new("/usr/bin/nsenter");
         enter.args(["--target", first.trim(), "--pid", "sh", "-c", script, BINARY]).arg(server.socket());

@@ -350,8 +350,8 @@ impl Identify for Locator {
         Some(Identity::Pod { uid: pod, container })
     }
 
-    fn has_peer_its_pid(&self, socket: BorrowedFd<'_>) -> bool {
-        self.view.processes.as_ref().is_some_and(|processes| processes.has_peer_its_pid(socket))
+    fn has_peer_its_pid(&self, socket: BorrowedFd<'_>) -> Option<bool> {
+        self.view.processes.as_ref()?.has_peer_its_pid(socket)
     }
 
     fn shares_pid_namespace(&self, pid: Pid) -> Option<bool> {

@@ -66,9 +66,10 @@ impl ProcessMaps {
     }
 
     /// Whether the process that connected a UNIX socket still has its ID. This works in every PID namespace.
-    pub(super) fn has_peer_its_pid(&self, socket: BorrowedFd<'_>) -> bool {
+    /// `None` if the program cannot run.
+    pub(super) fn has_peer_its_pid(&self, socket: BorrowedFd<'_>) -> Option<bool> {
         // No cgroup has the ID 0.
-        self.check_peer(socket, CgroupId(0)) == Some(PeerState::Elsewhere as u32)
+        Some(self.check_peer(socket, CgroupId(0))? == PeerState::Elsewhere as u32)
     }
 
     /// Whether the process that connected a UNIX socket is in this container now. The answer does not depend
