@@ -70,7 +70,6 @@ func TestRefusalsReachTheCaller(t *testing.T) {
 	check("*", codes.PermissionDenied, func() {
 		call := s.accept(t, "0")
 		equal(t, call.metadata("x-kubernetes-fieldmask"), "")
-		call.sync(1, pod("a"))
 		call.end <- status.Error(codes.PermissionDenied, "")
 	})
 }

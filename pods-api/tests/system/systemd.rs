@@ -122,7 +122,8 @@ fn client_waits_over_a_crash_until_the_next_server_is_ready() {
 #[test]
 fn server_that_does_not_become_ready_tells_the_waiting_clients_why() {
     let shared = Shared::new();
-    let Some(service) = Service::start(&shared, shared.plain()) else { return };
+    // The server does not see the processes of this test.
+    let Some(service) = Service::start(&shared, shared.plain().argument("--allow=uid=0")) else { return };
     service.wait_for("NFileDescriptorStore", "2");
     service.replace_argument(&service.server.manifests(), "/dev/null");
     service.systemctl(&["restart", "pods-api"]);
