@@ -7,7 +7,8 @@
 
 mod container_killer;
 mod during_scans;
-#[path = "../../../pods-api/tests/support/runtime/node/mod.rs"]
+mod reports;
+#[path = "../../pods-api/tests/support/runtime"]
 #[allow(
     dead_code,
     unused_imports,
@@ -15,8 +16,9 @@ mod during_scans;
     clippy::print_stderr,
     reason = "part of the integration tests, which use all of it"
 )]
-mod node;
-mod reports;
+mod support {
+    pub(super) mod node;
+}
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -24,6 +26,7 @@ use std::path::Path;
 use anyhow::bail;
 use pods_bench::units::Unit;
 
+use self::support::node;
 use crate::report::{Experiment, Figures, Plot, PlotAxis, PlotLine};
 use crate::setup::ExperimentSetup;
 use container_killer::ContainerKiller;

@@ -36,7 +36,7 @@ mod watcher;
 
 #[cfg(test)]
 #[cfg(feature = "loom")]
-#[path = "tests/loom.rs"]
+#[path = "watch/tests/loom.rs"]
 mod loom_tests;
 #[cfg(test)]
 #[cfg(not(feature = "loom"))]
