@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 
 use anyhow::Context as _;
-use pods_api_sources::source::manifest::ManifestSource;
+use pods_api_sources::manifest::ManifestSource;
 
 use crate::launch::NODE_NAME;
 use pods::ServedPods;

@@ -1,5 +1,5 @@
 //! Reads structures of the kernel. One build works on all kernels, because the server sets the read-only
-//! globals below before it loads the programs (`source/kernel/offsets.rs`).
+//! globals below before it loads the programs (`sources/kernel/offsets.rs`).
 
 use core::ffi::c_void;
 

@@ -30,7 +30,7 @@
 //!
 //! From Linux 7.0 on, a task can be preempted in a program. Until it continues, the kernel skips that program
 //! for the other tasks of its CPU, but runs the other programs. The server reads how often that has happened,
-//! and repairs the maps (`source/kernel/skips.rs`).
+//! and repairs the maps (`sources/kernel/skips.rs`).
 
 #![no_std]
 #![no_main]

@@ -3,7 +3,7 @@
 //!
 //! All maps are preallocated. Before Linux 6.1, the kernel logs a warning when a tracing program uses a map
 //! that allocates memory as it fills. This would also affect other programs that read `pods_cgroups`. The
-//! loader sizes the maps of processes for the machine (`source/kernel/map_sizes.rs`).
+//! loader sizes the maps of processes for the machine (`sources/kernel/map_sizes.rs`).
 
 use aya_ebpf::btf_maps::{Array, HashMap, PerCpuArray, RingBuf};
 use aya_ebpf::macros::btf_map;
@@ -60,7 +60,7 @@ pub static FIRSTS: HashMap<u32, u32, 8192> = HashMap::new();
 #[btf_map(name = "pods_cgroups")]
 pub static CGROUPS: HashMap<u64, CgroupEntry, 4096> = HashMap::new();
 
-/// The same entries, for nodes with more cgroups. See `source/kernel/shared_maps.rs`.
+/// The same entries, for nodes with more cgroups. See `sources/kernel/shared_maps.rs`.
 #[btf_map(name = "pods_cgroups16k")]
 pub static LARGE_CGROUPS: HashMap<u64, CgroupEntry, { MAP_ENTRIES as usize }> = HashMap::new();
 

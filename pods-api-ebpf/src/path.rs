@@ -12,7 +12,7 @@ use crate::maps::SCRATCH;
 /// The name of a pod begins within this distance after `kubepods`.
 const REST_BYTES: usize = 256;
 
-// `source/kernel/scope.rs` sets and explains these.
+// `sources/kernel/scope.rs` sets and explains these.
 #[unsafe(no_mangle)]
 static MOUNT_ID: Global<u64> = Global::new(0);
 #[unsafe(no_mangle)]

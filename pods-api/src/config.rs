@@ -28,7 +28,7 @@ use pods_api_base::net::transport::{ListenerConfig, SocketGroup, TransportMode};
 use pods_api_core::access::{Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
 use pods_api_core::cgroup::path::CgroupRoot;
 use pods_api_core::pod::{Snapshot, SourceId};
-use pods_api_sources::source::kernel::EbpfConfig;
+use pods_api_sources::kernel::EbpfConfig;
 
 /// The validated configuration of the server. All paths are absolute.
 #[derive(Debug, Clone)]

@@ -1,6 +1,6 @@
 //! The parts of a pod that must be the same at the API server and at every client.
 //!
-//! `pods-api/cli/src/cli/compare/rules.rs` has the reasons why the others can differ.
+//! `pods-api/cli/src/compare/rules.rs` has the reasons why the others can differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 

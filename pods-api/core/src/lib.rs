@@ -12,7 +12,7 @@
 //!
 //! | | Module | |
 //! |---|---|---|
-//! | 0 | `api` | Translates gRPC calls for `service` |
+//! | 0 | `grpc` | Translates gRPC calls for `service` |
 //! | 1 | `service` | Admits calls, and selects the pods and fields that a caller sees |
 //! | 2 | `watch` | Sends each change to each gRPC watch, once and in order |
 //! | 3 | `objects` | Caches the own Node and the namespaces, once a client asks for them |
@@ -29,10 +29,10 @@
 #![allow(rustdoc::private_intra_doc_links, reason = "contributors read the private items, too")]
 
 pub mod access;
-pub mod api;
 pub mod apiserver;
 pub mod cgroup;
 pub mod columns;
+pub mod grpc;
 pub mod objects;
 pub mod pod;
 pub mod service;

@@ -4,9 +4,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use pods_api_sources::source::apiserver::{
-    EventSplitter, MediaType, PodEvent, read_event, read_page, read_status,
-};
+use pods_api_sources::apiserver::{EventSplitter, MediaType, PodEvent, read_event, read_page, read_status};
 
 fn events(media_type: MediaType, body: &[u8], piece: usize) -> Vec<Option<PodEvent>> {
     let mut splitter = EventSplitter::new(media_type);

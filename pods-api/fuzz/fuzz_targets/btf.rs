@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_sources::source::kernel::btf::Btf;
+use pods_api_sources::kernel::btf::Btf;
 
 fuzz_target!(|data: &[u8]| {
     if let Ok(btf) = Btf::parse(data) {

@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_core::api::grpc::testing::{Node, play};
+use pods_api_core::grpc::testing::{Node, play};
 
 thread_local! {
     // All inputs use the same server, because creating one takes long. `play` checks that an input leaves

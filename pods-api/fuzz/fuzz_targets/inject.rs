@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_cli::cli::inject::testing::check;
+use pods_api_cli::inject::testing::check;
 
 /// Starts of manifests. Without them, the fuzzer would need long to find a pod.
 const STARTS: [&str; 4] = [

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
 use pods_api_base::wire::{PodView, canonical_pod};
-use pods_api_sources::source::manifest::{Origin, decode};
+use pods_api_sources::manifest::{Origin, decode};
 
 fuzz_target!(|data: &[u8]| {
     let path = Path::new("/m/a");

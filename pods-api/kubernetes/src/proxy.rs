@@ -65,12 +65,12 @@ use pods_api_core::objects::ClusterObjects;
 use pods_api_core::pod::injection::VIEW_LABEL;
 use pods_api_core::pod::{ClusterFacts, NodeName};
 
-use crate::api::kubernetes::agents::{AgentSession, ServeAgents};
-use crate::api::kubernetes::answer::KubernetesApi;
-use crate::api::kubernetes::mirrors::Mirrors;
-use crate::api::kubernetes::network::Identified;
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::api::agents::{AgentSession, ServeAgents};
+use crate::api::answer::KubernetesApi;
+use crate::api::mirrors::Mirrors;
+use crate::api::network::Identified;
+use crate::api::status::KubernetesStatus;
+use crate::api::tokens::ServiceAccountToken;
 
 /// What requests of agents are answered from.
 pub struct AgentProxy {

@@ -14,7 +14,7 @@ use pods_api_core::apiserver::credentials::{
 use pods_api_core::apiserver::{Connect, ConnectError, HealthMonitor};
 use pods_api_core::pod::{ArcCell, NodeName, SourceId};
 use pods_api_core::state::SavedPods;
-use pods_api_kubernetes::api::kubernetes::tokens::{ApiServerConnection, Authenticator};
+use pods_api_kubernetes::api::tokens::{ApiServerConnection, Authenticator};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tracing::info;

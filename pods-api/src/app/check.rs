@@ -4,9 +4,9 @@ use std::io::{self, Write as _};
 use std::net::{IpAddr, UdpSocket};
 use std::process::ExitCode;
 
-use pods_api_cli::cli::EXIT_USAGE;
+use pods_api_cli::EXIT_USAGE;
 use pods_api_core::access::{Entries, lacks_peer_pidfd};
-use pods_api_sources::source::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
+use pods_api_sources::kernel::{EbpfMode, is_built_with_ebpf, is_cgroup_missing};
 
 use super::entries::EntryReader;
 use super::fail;

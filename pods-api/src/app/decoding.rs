@@ -2,7 +2,7 @@
 
 use pods_api_core::pod::{StoreStats, Undecodable};
 use pods_api_core::service::{CheckState, ReadinessCheck};
-use pods_api_sources::source::cri::RuntimeStatus;
+use pods_api_sources::cri::RuntimeStatus;
 
 /// Returns the check, which is degraded while pods are affected. `None` if nothing has failed since the
 /// start.

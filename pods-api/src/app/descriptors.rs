@@ -3,7 +3,7 @@
 
 use pods_api_base::net::transport::MAX_UNREAD_SOCKETS;
 use pods_api_core::access::{ResourceLimits, Shares};
-use pods_api_kubernetes::api::kubernetes::max_new_connections;
+use pods_api_kubernetes::api::max_new_connections;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::app::admin;

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use pods_api_base::net::transport::{BindError, StartError};
-use pods_api_cli::cli::EXIT_USAGE;
+use pods_api_cli::EXIT_USAGE;
 use pods_api_core::apiserver::credentials::{CredentialsError, NodeNameError};
 use pods_api_core::pod::NodeName;
-use pods_api_kubernetes::api::kubernetes::CertificateError;
-use pods_api_sources::source::kernel::EbpfUnavailable;
+use pods_api_kubernetes::api::CertificateError;
+use pods_api_sources::kernel::EbpfUnavailable;
 
 use super::seccomp::SeccompError;
 use crate::app::privileges::PrivilegesError;

@@ -7,7 +7,7 @@ use pods_api_base::net::tcp_port::TcpPort;
 use pods_api_base::util::causes::with_causes;
 use pods_api_core::service::{CheckState, ReadinessCheck, Service};
 use pods_api_core::state::AUTHORITY_DIRECTORY;
-use pods_api_kubernetes::api::kubernetes::{
+use pods_api_kubernetes::api::{
     CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
 };
 use pods_api_kubernetes::proxy::AgentProxy;

@@ -9,7 +9,7 @@ use pods_api_core::apiserver::credentials::{Credentials, Discovery, host_name, n
 use pods_api_core::objects::ClusterObjects;
 use pods_api_core::pod::{ClusterFacts, NodeName, PodPool, SourceId};
 use pods_api_core::state::{SavedPods, SecretsOwner};
-use pods_api_sources::source::manifest::{ManifestLocation, find_manifests};
+use pods_api_sources::manifest::{ManifestLocation, find_manifests};
 use tokio::sync::watch;
 use tracing::{info, warn};
 

@@ -10,10 +10,8 @@ use pods_api_core::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, St
 use pods_api_core::service::OpenLists;
 use pods_api_core::state::{RevisionMark, SaverWaker};
 use pods_api_core::watch::Hub;
-use pods_api_kubernetes::api::kubernetes::PodTimeline;
-use pods_api_sources::source::kernel::{
-    KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup,
-};
+use pods_api_kubernetes::api::PodTimeline;
+use pods_api_sources::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup};
 
 use super::AppError;
 use super::node::LocalNode;

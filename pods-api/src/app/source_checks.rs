@@ -4,10 +4,10 @@ use std::time::Instant;
 
 use pods_api_core::pod::{PodStore, SourceId, shows_running_container};
 use pods_api_core::service::{CheckState, ReadinessCheck};
-use pods_api_sources::source::apiserver::ApiServerReport;
-use pods_api_sources::source::cri::{RuntimeStatus, socket_setting};
-use pods_api_sources::source::kubelet::{UpstreamLink, UpstreamReport};
-use pods_api_sources::source::manifest::ManifestReport;
+use pods_api_sources::apiserver::ApiServerReport;
+use pods_api_sources::cri::{RuntimeStatus, socket_setting};
+use pods_api_sources::kubelet::{UpstreamLink, UpstreamReport};
+use pods_api_sources::manifest::ManifestReport;
 
 use super::overdue;
 use super::sources::SourceReports;

@@ -24,12 +24,12 @@ use pods_api_base::wire::PodView;
 use pods_api_core::apiserver::Identity;
 use pods_api_core::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
 use pods_api_core::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
-use pods_api_sources::source::apiserver::{self, ApiServerConfig, ApiServerReport};
-use pods_api_sources::source::cri::{NodeView, RuntimeConfig, RuntimeSource, RuntimeStatus};
-use pods_api_sources::source::kernel::KernelView;
-use pods_api_sources::source::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamLink, UpstreamReport};
-use pods_api_sources::source::manifest::{ManifestConfig, ManifestReport, ManifestSource};
-use pods_api_sources::source::{SourceHandle, prober};
+use pods_api_sources::apiserver::{self, ApiServerConfig, ApiServerReport};
+use pods_api_sources::cri::{NodeView, RuntimeConfig, RuntimeSource, RuntimeStatus};
+use pods_api_sources::kernel::KernelView;
+use pods_api_sources::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamLink, UpstreamReport};
+use pods_api_sources::manifest::{ManifestConfig, ManifestReport, ManifestSource};
+use pods_api_sources::{SourceHandle, prober};
 
 use super::AppError;
 use super::api_server::CurrentLogin;

@@ -11,8 +11,8 @@ use pods_api_base::net::transport::ReactorResources;
 use pods_api_base::util::blocking::Blocking;
 use pods_api_base::util::supervisor;
 use pods_api_core::access::Shares;
-use pods_api_kubernetes::api::kubernetes::NetworkAddress;
-use pods_api_sources::source::kernel::{self, EbpfState, KernelPrograms};
+use pods_api_kubernetes::api::NetworkAddress;
+use pods_api_sources::kernel::{self, EbpfState, KernelPrograms};
 use tokio::time::timeout;
 
 use super::admin::{self, AdminThread};

@@ -8,11 +8,11 @@ use pods_api_base::net::transport::{ReactorMonitor, ReactorStatus};
 use pods_api_base::util::cache_budget::CacheBudget;
 use pods_api_base::util::commit::commit;
 use pods_api_base::util::memory::MemoryUse;
-use pods_api_core::api::grpc::GrpcServer;
+use pods_api_core::grpc::GrpcServer;
 use pods_api_core::objects::ClusterObjects;
 use pods_api_core::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
 use pods_api_core::state::{SaveReport, oldest_write};
-use pods_api_sources::source::kernel::{EbpfState, EbpfUnavailable, KernelView, MemoryCgroup};
+use pods_api_sources::kernel::{EbpfState, EbpfUnavailable, KernelView, MemoryCgroup};
 use prometheus_client::registry::Registry;
 
 use super::access_check::{self, Audience};

@@ -17,10 +17,6 @@ use tracing_subscriber::{Layer as _, fmt};
 use escape::{EscapedFields, EscapedJson};
 pub(crate) use output::LogOutput;
 
-/// The other crates of the server, as the targets of their events begin.
-const CRATES: [&str; 5] =
-    ["pods_api_base", "pods_api_cli", "pods_api_core", "pods_api_kubernetes", "pods_api_sources"];
-
 /// Starts logging. The configuration has validated `filter`.
 pub(crate) fn init(filter: &str, json: bool) -> LogOutput {
     let output = LogOutput::stderr();
@@ -41,7 +37,7 @@ fn subscriber(
     // The Kubernetes client logs every failed attempt as an error. The source logs each problem once, with
     // the fix.
     let filter = format!("kube_client=off,panic=error,{filter}");
-    let filter = for_all_crates(filter.parse().unwrap_or_else(|_| Targets::new()));
+    let filter = with_sources(filter.parse().unwrap_or_else(|_| Targets::new()));
     let layer = if json {
         fmt::layer().json().flatten_event(true).with_writer(move || EscapedJson(output.clone())).boxed()
     } else {
@@ -54,14 +50,12 @@ fn subscriber(
     tracing_subscriber::registry().with(filter).with(layer)
 }
 
-/// Makes a target such as `pods_api::source` apply to that module in whichever crate has it.
-fn for_all_crates(filter: Targets) -> Targets {
-    let mut targets = Vec::new();
-    for (target, level) in &filter {
-        if let Some(module) = target.strip_prefix("pods_api::") {
-            targets.extend(CRATES.map(|name| (format!("{name}::{module}"), level)));
-        }
-    }
+/// Makes the target `pods_api::source`, which `--help` shows, apply to the crate of the sources.
+fn with_sources(filter: Targets) -> Targets {
+    let in_crate = |(target, level): (&str, _)| {
+        Some((format!("pods_api_sources{}", target.strip_prefix("pods_api::source")?), level))
+    };
+    let targets: Vec<_> = filter.iter().filter_map(in_crate).collect();
     filter.with_targets(targets)
 }
 

@@ -8,10 +8,10 @@ use clap::builder::TypedValueParser as _;
 use clap::{ArgAction, Args};
 use pods_api_base::net::transport::{SocketGroup, TransportMode};
 use pods_api_base::util::defaults::DEFAULT_SOCKET;
-use pods_api_cli::cli::socket_parser;
+use pods_api_cli::socket_parser;
 use pods_api_core::access::{AccountName, Rule, Scope};
 use pods_api_core::cgroup::path::CgroupRoot;
-use pods_api_sources::source::kernel::EbpfMode;
+use pods_api_sources::kernel::EbpfMode;
 
 use super::parse::{
     parse_cgroup_root, parse_memory_limit, parse_mode, parse_node_address, parse_port, parse_ring_size,

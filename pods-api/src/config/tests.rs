@@ -2,8 +2,8 @@
 
 use clap::Parser;
 use pods_api_base::util::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
-use pods_api_sources::source::cri::default_sockets;
-use pods_api_sources::source::kernel::EbpfMode;
+use pods_api_sources::cri::default_sockets;
+use pods_api_sources::kernel::EbpfMode;
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn defaults_are_those_documented() {
     assert_eq!(config.cri, Some(default_sockets()));
     assert_eq!(
         (config.ebpf.mode, config.ebpf.ring_bytes),
-        (EbpfMode::Auto, pods_api_sources::source::kernel::DEFAULT_RING_BYTES)
+        (EbpfMode::Auto, pods_api_sources::kernel::DEFAULT_RING_BYTES)
     );
 }
 

@@ -10,8 +10,8 @@ use pods_api_base::util::defaults::{
 };
 use pods_api_core::access::{Policy, RateConfig, ResourceLimits, Subject};
 use pods_api_core::pod::SourceId;
-use pods_api_sources::source::cri::default_sockets;
-use pods_api_sources::source::kernel::EbpfConfig;
+use pods_api_sources::cri::default_sockets;
+use pods_api_sources::kernel::EbpfConfig;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use super::{Config, ConfigError, KubernetesTls, ServeArgs, with_family_of_node};

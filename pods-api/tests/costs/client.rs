@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use pods_api_base::net::http2::hpack::Encoder;
 use pods_api_base::net::transport::{Accept as _, Outgoing, Protocol as _, SocketRole, WorkBudget};
 use pods_api_core::access::{Identify, NoProcesses, Policy, RateConfig, ResourceLimits, Shares};
-use pods_api_core::api::grpc::{GrpcConnection, GrpcServer};
+use pods_api_core::grpc::{GrpcConnection, GrpcServer};
 use pods_api_core::pod::{ArcCell, ByteMeter, PodStore, SourceId, SourcePod, StoreConfig, Update};
 use pods_api_core::service::{OpenLists, RefusalLog, Service};
 use pods_api_core::watch::Hub;

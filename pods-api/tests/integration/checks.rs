@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use pods_api_cli::cli::doctor::checks::{CHECKS as DEFINITIONS, CheckDefinition};
+use pods_api_cli::doctor::checks::{CHECKS as DEFINITIONS, CheckDefinition};
 use serde_json::Value;
 
 use self::Cause::{Flags, Limit, Test};
@@ -171,7 +171,7 @@ fn each_check_and_alert_has_a_row() {
     let found = search(&[
         r#"(check\(|name: )"[a-z/]+""#,
         "pods-api/src/app",
-        "pods-api/cli/src/cli/doctor",
+        "pods-api/cli/src/doctor",
         "pods-api/kubernetes/src/proxy/report.rs",
     ]);
     for name in found.lines().filter_map(|line| line.split('"').nth(1)) {

@@ -75,7 +75,7 @@ fn imports(source: &str) -> Vec<(usize, &str)> {
         .collect()
 }
 
-/// The compiler checks the imports between crates.
+/// Applies to each crate whose root page has a table of layers. The compiler checks the imports between crates.
 #[test]
 fn modules_import_only_modules_of_lower_layers() {
     let mut problems = Vec::new();
@@ -88,13 +88,15 @@ fn modules_import_only_modules_of_lower_layers() {
                 Some((rest.split_once('`')?.0, layer.parse().ok()?))
             })
             .collect();
-        let has_one_module = library.matches("mod ").count() == 1;
+        if layers.is_empty() {
+            continue;
+        }
 
         let sources = root().join(directory);
         for file in production_files(&sources) {
             let path = file.strip_prefix(&sources).unwrap().to_str().unwrap();
             let module = path.split('/').next().unwrap().trim_end_matches(".rs");
-            if has_one_module || module == "lib" || module == "main" {
+            if module == "lib" || module == "main" {
                 continue;
             }
             let Some(layer) = layers.get(module) else {

@@ -20,8 +20,8 @@ const ALERTS: &str = "deploy/prometheus/alerts.yaml";
 const TABLE_HEAD: &str = "| Metric | Type | Meaning |\n|---|---|---|\n";
 /// Crates whose names begin like that of a metric.
 const CRATES: [&str; 2] = ["pods_api_client", "pods_api_common"];
-/// A label, an annotation, a check and an API version whose names look like paths.
-const KEYS: [&str; 4] = ["pods-api/view", "pods-api/host-alias", "source/upstream", "core/v1"];
+/// A label, an annotation and an API version whose names look like paths.
+const KEYS: [&str; 3] = ["pods-api/view", "pods-api/host-alias", "core/v1"];
 /// The variables of the build.
 const BUILD_VARIABLES: [&str; 2] = ["PODS_API_BUILD_EBPF", "PODS_API_BUILD_COMMIT"];
 
@@ -212,20 +212,22 @@ fn documented_files_exist() {
                 missing.push(format!("link to {link}"));
             }
         }
-        // Modules are named by their path in their crate, without the extension.
+        // Modules are named by their path in their crate, without the extension. The crate's directory can come first.
         let directories = ["", "pods-api", "pods-api/tests"].into_iter().chain(SOURCE_DIRECTORIES);
         let directories: Vec<_> = directories.map(|path| root().join(path)).collect();
         for code in page.inline_code() {
             let is_path = code
                 .chars()
                 .all(|character| character.is_ascii_lowercase() || "._-/0123456789".contains(character));
-            let Some((first, _)) = code.split_once('/').filter(|(first, _)| is_path && !first.is_empty())
+            let Some((first, rest)) = code.split_once('/').filter(|(first, _)| is_path && !first.is_empty())
             else {
                 continue;
             };
             let mut parents = directories.iter().filter(|parent| parent.join(first).is_dir()).peekable();
-            let exists =
-                |parent: &PathBuf| parent.join(&code).exists() || parent.join(format!("{code}.rs")).exists();
+            let exists = |parent: &PathBuf| {
+                let paths = [parent.join(&code), parent.join(first).join("src").join(rest)];
+                paths.iter().any(|path| path.exists() || path.with_extension("rs").exists())
+            };
             if first != "target"
                 && !KEYS.contains(&&*code)
                 && parents.peek().is_some()

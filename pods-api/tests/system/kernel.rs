@@ -21,7 +21,7 @@ mod unavailable;
 mod users;
 
 use pods_api_core::cgroup::path::CgroupRoot;
-use pods_api_sources::source::kernel::{
+use pods_api_sources::kernel::{
     DEFAULT_RING_BYTES, EbpfConfig, EbpfMode, Feed as _, KernelEvent, KernelPrograms,
 };
 
@@ -35,7 +35,7 @@ use crate::harness::{cannot_run, eventually};
 pub(crate) fn can_load() -> bool {
     let problem = if !rustix::process::geteuid().is_root() {
         "not root"
-    } else if !pods_api_sources::source::kernel::is_built_with_ebpf() {
+    } else if !pods_api_sources::kernel::is_built_with_ebpf() {
         "built without eBPF"
     } else {
         return true;
@@ -77,9 +77,7 @@ impl Programs {
             return None;
         }
         let config = EbpfConfig { mode: EbpfMode::Require, ring_bytes, is_pinned: false, cgroup_root };
-        Some(Self(
-            pods_api_sources::source::kernel::load(&config).unwrap_or_else(|refusal| panic!("{refusal}")),
-        ))
+        Some(Self(pods_api_sources::kernel::load(&config).unwrap_or_else(|refusal| panic!("{refusal}"))))
     }
 
     /// Reads events until `enough` returns `true`. Returns the events.

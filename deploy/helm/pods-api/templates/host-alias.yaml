@@ -1,6 +1,6 @@
 {{- /*
 Gives moved pods the address of the Service as a host alias for the names of the API server, also those that
-`pods-api inject` has changed. Change pods-api/cli/src/cli/inject/host_alias.rs together with this file.
+`pods-api inject` has changed. Change pods-api/cli/src/inject/host_alias.rs together with this file.
 
 This is a policy of its own, so that pods also move while the Service is missing. It can run before or after the other.
 */}}

@@ -1,6 +1,6 @@
 {{- /*
 Moves new pods with the label pods-api/view to the server of their node. `pods-api inject` makes the same changes in a
-manifest; change pod.rs and no_proxy.rs in pods-api/cli/src/cli/inject together with this file.
+manifest; change pod.rs and no_proxy.rs in pods-api/cli/src/inject together with this file.
 
 A mutating policy cannot refuse a pod with a message of its own, so a validating policy does that.
 */}}

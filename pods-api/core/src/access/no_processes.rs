@@ -1,4 +1,4 @@
-//! Stands in for `source/kernel` in the standby, in tests and in benchmarks, which run without it.
+//! Stands in for `sources/kernel` in the standby, in tests and in benchmarks, which run without it.
 
 use std::os::fd::BorrowedFd;
 use std::task::Waker;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::lock;
 use super::permissions::Permissions;
 use super::review::AccessReviews;
-use crate::api::kubernetes::tokens::TokenAccount;
+use crate::api::tokens::TokenAccount;
 
 /// How many forwarded resources the report names for one account, and how long a name can be.
 const MAX_RESOURCES: usize = 32;

@@ -27,8 +27,8 @@ use super::restart::AgentRun;
 use super::token_verdicts::{TokenDigest, TokenVerdicts};
 use super::transport::{AgentPool, LogPool};
 use super::{VIEW_LABEL, lock};
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::tokens::{ServiceAccountToken, TokenAccount};
+use crate::api::status::KubernetesStatus;
+use crate::api::tokens::{ServiceAccountToken, TokenAccount};
 
 /// Which pods an agent gets if it asks for all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -28,12 +28,12 @@ use super::plan::{Coverage, Fallback, Plan, Read, Source, Subject};
 use super::route::{PodScope, Route, RouteContext};
 use super::target::RequestTarget;
 use super::{AgentConnection, AgentProxy};
-use crate::api::kubernetes::agents::{ServeAgents as _, needs_server};
-use crate::api::kubernetes::answer::{KubernetesApi, error_response};
-use crate::api::kubernetes::connection::closing;
-use crate::api::kubernetes::counters::RequestKind;
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::upgrade;
+use crate::api::agents::{ServeAgents as _, needs_server};
+use crate::api::answer::{KubernetesApi, error_response};
+use crate::api::connection::closing;
+use crate::api::counters::RequestKind;
+use crate::api::status::KubernetesStatus;
+use crate::api::upgrade;
 
 /// One request of an agent.
 struct Exchange<'a> {

@@ -13,7 +13,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::status::KubernetesStatus;
 
 /// When a client without a decision should retry.
 const RETRY_DELAY: Duration = Duration::from_secs(5);

@@ -15,7 +15,7 @@ use super::attributes::Attributes;
 use super::permissions::LIFETIME;
 use super::review::{RETRY_DELAY, REVIEW_TIMEOUT, ReviewError};
 use super::{AgentProxy, lock};
-use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::status::KubernetesStatus;
 
 /// When open watches check their permissions. With [`REVIEW_TIMEOUT`], this is less than five minutes.
 const RENEWAL_MILLIS: Range<u64> = 240_000..270_000;

@@ -13,11 +13,11 @@ use pods_api_core::service::Caller;
 use super::transport::DedicatedConnection;
 use super::unread::UnreadAnswer;
 use super::{AgentProxy, lock};
-use crate::api::kubernetes::agents::{AgentSession, AnswerAgent, ServeAgents as _};
-use crate::api::kubernetes::answer::KubernetesApi;
-use crate::api::kubernetes::network::{BlockedSince, Identified};
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::api::agents::{AgentSession, AnswerAgent, ServeAgents as _};
+use crate::api::answer::KubernetesApi;
+use crate::api::network::{BlockedSince, Identified};
+use crate::api::status::KubernetesStatus;
+use crate::api::tokens::ServiceAccountToken;
 
 /// The connection.
 pub(super) struct AgentConnection {

@@ -23,8 +23,8 @@ use tokio::time::{Instant, sleep, timeout};
 use self::file_names::FileNames;
 use self::selinux::LabelFailure;
 use super::lock;
-use crate::api::kubernetes::answer::KubernetesApi;
-use crate::api::kubernetes::network::update_file;
+use crate::api::answer::KubernetesApi;
+use crate::api::network::update_file;
 
 const NAME: &str = "serviceaccount";
 const AUTHORITIES: &str = "ca.crt";

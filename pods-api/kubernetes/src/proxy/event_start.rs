@@ -77,8 +77,8 @@ mod tests {
     use pods_api_base::wire::{encode_pod, parse_json};
 
     use super::*;
-    use crate::api::kubernetes::form::Form;
-    use crate::api::kubernetes::format::PodFormat;
+    use crate::api::form::Form;
+    use crate::api::format::PodFormat;
 
     #[test]
     fn version_of_a_pod_with_the_longest_names_is_read_whole_or_not_at_all() {

@@ -17,10 +17,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::event_start::{EventStart, START_BYTES};
-use crate::api::kubernetes::form::Form;
-use crate::api::kubernetes::format::PodFormat;
-use crate::api::kubernetes::protobuf;
-use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::form::Form;
+use crate::api::format::PodFormat;
+use crate::api::protobuf;
+use crate::api::status::KubernetesStatus;
 
 /// How long a watch that should be over can be silent. Without the pings of HTTP/2, only this finds a dead
 /// connection.

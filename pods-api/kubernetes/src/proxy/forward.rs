@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use axum::body::Body;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version, header};
 
-use crate::api::kubernetes::upgrade;
+use crate::api::upgrade;
 
 /// Headers that are about one connection (RFC 9110, section 7.6.1).
 const HOP_BY_HOP: [&str; 9] = [

@@ -5,7 +5,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::status::KubernetesStatus;
 
 /// What a path names. Parts that it lacks are empty.
 pub(super) struct ApiPath {

@@ -7,11 +7,11 @@ use pods_api_core::pod::NodeName;
 use super::accounts::AgentView;
 use super::attributes::Attributes;
 use super::target::RequestTarget;
-use crate::api::kubernetes::form::{Encoding, Form};
-use crate::api::kubernetes::objects::{ObjectQuery, ObjectRequest};
-use crate::api::kubernetes::options::ListOptions;
-use crate::api::kubernetes::request::ApiRequest;
-use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::form::{Encoding, Form};
+use crate::api::objects::{ObjectQuery, ObjectRequest};
+use crate::api::options::ListOptions;
+use crate::api::request::ApiRequest;
+use crate::api::status::KubernetesStatus;
 
 /// What the route depends on, besides the request.
 #[derive(Clone, Copy)]

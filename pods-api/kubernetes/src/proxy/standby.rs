@@ -23,10 +23,10 @@ use tokio::time::{Instant, timeout};
 
 use super::plan::CacheState;
 use super::{AgentProxy, VIEW_LABEL};
-use crate::api::kubernetes::PodTimeline;
-use crate::api::kubernetes::answer::KubernetesApi;
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::tokens::ServiceAccountToken;
+use crate::api::PodTimeline;
+use crate::api::answer::KubernetesApi;
+use crate::api::status::KubernetesStatus;
+use crate::api::tokens::ServiceAccountToken;
 
 /// Beyond this number, the pods that have called first are evicted, and looked up again when they call.
 pub(super) const MAX_CALLERS: usize = 1024;

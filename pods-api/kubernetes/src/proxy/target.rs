@@ -8,11 +8,11 @@ use pods_api_core::pod::{FieldSelector, NodeName, Revision};
 
 use super::path::ApiPath;
 use super::plan::Version;
-use crate::api::kubernetes::options::Parameters;
-use crate::api::kubernetes::request::ApiRequest;
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::timeline::PodKey;
-use crate::api::kubernetes::upgrade;
+use crate::api::options::Parameters;
+use crate::api::request::ApiRequest;
+use crate::api::status::KubernetesStatus;
+use crate::api::timeline::PodKey;
+use crate::api::upgrade;
 
 /// Revisions of this server begin at the time in microseconds. Those of etcd count writes, and stay far below
 /// this.

@@ -29,9 +29,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::api::kubernetes::timeline::{PodTimeline, Recorder};
-use crate::api::kubernetes::tokens::ServiceAccountToken;
-use crate::api::kubernetes::tokens::testing::TokenIssuer;
+use crate::api::timeline::{PodTimeline, Recorder};
+use crate::api::tokens::ServiceAccountToken;
+use crate::api::tokens::testing::TokenIssuer;
 
 const FIRST_REVISION: Revision = Revision(1_800_000_000_000_000);
 const READER: [&str; 5] = ["get pods", "list pods", "watch pods", "list namespaces", "watch namespaces"];

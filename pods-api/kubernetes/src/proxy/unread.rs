@@ -12,7 +12,7 @@ use pods_api_core::access::{Exhausted, Resource, Share, Taken};
 use tokio::time::sleep;
 
 use super::transport::Backlog;
-use crate::api::kubernetes::network::BlockedSince;
+use crate::api::network::BlockedSince;
 
 /// What the buffers of HTTP, TLS and the client's socket hold when they are full.
 const BUFFER_BYTES: usize = 256 << 10;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use pods_api_common::Counters;
-use pods_api_sources::source::kernel::{EbpfState, EbpfStatus, KernelView};
+use pods_api_sources::kernel::{EbpfState, EbpfStatus, KernelView};
 
 use super::Scrape;
 

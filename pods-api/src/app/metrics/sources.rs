@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use pods_api_core::apiserver::RestartReason;
 use pods_api_core::pod::{PodStore, SourceId};
-use pods_api_sources::source::apiserver::ApiServerReport;
-use pods_api_sources::source::cri::{EventSource, RuntimeStatus};
-use pods_api_sources::source::kubelet::{UpstreamLink, UpstreamReport};
-use pods_api_sources::source::manifest::ManifestReport;
+use pods_api_sources::apiserver::ApiServerReport;
+use pods_api_sources::cri::{EventSource, RuntimeStatus};
+use pods_api_sources::kubelet::{UpstreamLink, UpstreamReport};
+use pods_api_sources::manifest::ManifestReport;
 
 use super::Scrape;
 

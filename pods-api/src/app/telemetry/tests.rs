@@ -35,14 +35,13 @@ fn no_field_starts_a_line_or_controls_the_terminal() {
 }
 
 #[test]
-fn filter_names_a_module_without_its_crate() {
-    let filter = "warn,pods_api::source=debug,pods_api::source::cri=error,pods_api::api=info";
-    let filter = for_all_crates(filter.parse().unwrap());
+fn filter_of_the_help_applies_to_the_sources() {
+    let filter = "warn,pods_api::source=debug,pods_api::source::cri=error,pods_api_core::grpc=info";
+    let filter = with_sources(filter.parse().unwrap());
     for (target, level, is_enabled) in [
-        ("pods_api_sources::source::manifest::worker", Level::DEBUG, true),
-        ("pods_api_sources::source::cri::session", Level::WARN, false),
-        ("pods_api_core::api::grpc", Level::INFO, true),
-        ("pods_api_kubernetes::api::kubernetes", Level::INFO, true),
+        ("pods_api_sources::manifest::worker", Level::DEBUG, true),
+        ("pods_api_sources::cri::session", Level::WARN, false),
+        ("pods_api_core::grpc", Level::INFO, true),
         ("pods_api_core::pod::writer", Level::INFO, false),
         ("pods_api::app", Level::WARN, true),
     ] {

@@ -9,7 +9,7 @@ use pods_api_core::pod::{
     SourcePod, StoreConfig, StoreThread, Update,
 };
 use pods_api_proto::k8s::io::api::core::v1;
-use pods_api_sources::source::cri::{RuntimeConfig, RuntimeReport, RuntimeSource};
+use pods_api_sources::cri::{RuntimeConfig, RuntimeReport, RuntimeSource};
 use prost::Message as _;
 use tempfile::TempDir;
 

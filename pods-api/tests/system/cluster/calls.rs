@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pods_api_cli::cli::compare::compare_lists;
+use pods_api_cli::compare::compare_lists;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{EventType, GetPodRequest};
 use pods_api_testnode::{NODE_NAME, Options, TEST_IMAGE};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use pods_api_base::wire::{encode_pod, parse_json};
-use pods_api_cli::cli::compare::{Difference, differences, find_rule};
+use pods_api_cli::compare::{Difference, differences, find_rule};
 use pods_api_testnode::{Component, Logind, NODE_NAME, Options, TEST_IMAGE};
 use serde_json::{Value, json};
 

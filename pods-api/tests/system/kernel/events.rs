@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use pods_api_sources::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
+use pods_api_sources::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 use pods_api_testnode::cgroups::mount;
 
 use super::pod::{PodCgroups, cgroup_of, id, pid, start_and_move_to, start_in};

@@ -8,7 +8,7 @@ use std::process::{Child, Command};
 
 use aya::maps::{Map, MapData};
 use pods_api_core::pod::Pid;
-use pods_api_sources::source::kernel::{DEFAULT_RING_BYTES, FirstExit, KernelEvent};
+use pods_api_sources::kernel::{DEFAULT_RING_BYTES, FirstExit, KernelEvent};
 
 use super::Programs;
 use super::pod::{CONTAINER_ID, PodCgroups, id, pid};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use pods_api_core::pod::CgroupId;
-use pods_api_sources::source::kernel::{CgroupMap as _, CgroupOwner, DEFAULT_RING_BYTES};
+use pods_api_sources::kernel::{CgroupMap as _, CgroupOwner, DEFAULT_RING_BYTES};
 
 use super::Programs;
 

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use pods_api_core::cgroup::path::CgroupRoot;
 use pods_api_core::pod::{CgroupId, Pid};
-use pods_api_sources::source::kernel::KernelEvent;
+use pods_api_sources::kernel::KernelEvent;
 
 use crate::cgroups::{Cgroups, within};
 

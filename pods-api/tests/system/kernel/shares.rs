@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use pods_api_common::{Counters, EndedProcess, POD_PROCESSES, ProcessEntry, TrackedCgroup};
-use pods_api_sources::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
+use pods_api_sources::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 
 use super::callers::{AGENT, BANK, Fixture};
 use super::pod::{PodCgroups, id, start_and_move_to};

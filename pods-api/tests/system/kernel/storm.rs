@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use pods_api_common::{CgroupEntry, Counters};
-use pods_api_sources::source::kernel::{Feed as _, KernelEvent};
+use pods_api_sources::kernel::{Feed as _, KernelEvent};
 
 use super::pins::MountNamespace;
 use super::pod::PodCgroups;

@@ -4,7 +4,7 @@ use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use pods_api_sources::source::kernel::{DEFAULT_RING_BYTES, KernelEvent};
+use pods_api_sources::kernel::{DEFAULT_RING_BYTES, KernelEvent};
 
 use super::Programs;
 use super::pod::{PodCgroups, cgroup_of, id, start_in};

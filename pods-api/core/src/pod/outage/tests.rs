@@ -1,4 +1,4 @@
-//! One pod in an outage, with the real store. The seeded model in `source/cri` has the orders of events.
+//! One pod in an outage, with the real store. The seeded model in `sources/cri` has the orders of events.
 
 use std::time::Duration;
 

@@ -12,11 +12,11 @@ use pods_api_core::pod::Namespace;
 use tokio::time::{Instant, timeout};
 
 use super::{Answer, Exchange};
-use crate::api::kubernetes::answer::json_response;
-use crate::api::kubernetes::objects::{ObjectQuery, ObjectRequest};
-use crate::api::kubernetes::request::ApiRequest;
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::timeline::PodKey;
+use crate::api::answer::json_response;
+use crate::api::objects::{ObjectQuery, ObjectRequest};
+use crate::api::request::ApiRequest;
+use crate::api::status::KubernetesStatus;
+use crate::api::timeline::PodKey;
 use crate::proxy::account::AnswerPlace;
 use crate::proxy::accounts::AgentView;
 use crate::proxy::attributes::Attributes;

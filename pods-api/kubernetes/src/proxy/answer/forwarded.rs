@@ -11,11 +11,11 @@ use pods_api_core::pod::NodeName;
 use tokio::time::timeout;
 
 use super::{Answer, Exchange};
-use crate::api::kubernetes::answer::response;
-use crate::api::kubernetes::form::{Encoding, Form};
-use crate::api::kubernetes::format::PodFormat;
-use crate::api::kubernetes::status::KubernetesStatus;
-use crate::api::kubernetes::upgrade::{self, AfterUpgrade};
+use crate::api::answer::response;
+use crate::api::form::{Encoding, Form};
+use crate::api::format::PodFormat;
+use crate::api::status::KubernetesStatus;
+use crate::api::upgrade::{self, AfterUpgrade};
 use crate::proxy::account::AnswerPlace;
 use crate::proxy::attributes::Attributes;
 use crate::proxy::body::in_one_piece;

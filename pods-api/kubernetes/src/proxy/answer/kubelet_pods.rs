@@ -11,8 +11,8 @@ use pods_api_core::pod::Revision;
 use pods_api_core::service::CallKind;
 
 use super::{Answer, Exchange};
-use crate::api::kubernetes::answer::response;
-use crate::api::kubernetes::status::KubernetesStatus;
+use crate::api::answer::response;
+use crate::api::status::KubernetesStatus;
 use crate::proxy::attributes::Attributes;
 use crate::proxy::authorize::Authorization;
 use crate::proxy::target::RequestTarget;

@@ -10,8 +10,8 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Answer, Exchange};
-use crate::api::kubernetes::pod_json::Dialect;
-use crate::api::kubernetes::timeline::PodKey;
+use crate::api::pod_json::Dialect;
+use crate::api::timeline::PodKey;
 use crate::proxy::body::read_up_to;
 use crate::proxy::lock;
 use crate::proxy::own_writes::{OwnWrite, WriteEffect, read_object};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pods_api_cli::cli::compare::compare_lists;
+use pods_api_cli::compare::compare_lists;
 use serde_json::{Value, json};
 
 const SANDBOX: &str = "PodReadyToStartContainers";

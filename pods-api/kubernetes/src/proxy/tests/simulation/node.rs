@@ -3,7 +3,7 @@
 use pods_api_core::pod::Record;
 use pods_api_core::pod::status::testing::RuntimeView;
 use pods_api_core::state::SavedPods;
-use pods_api_sources::source::apiserver::{ApiServerConfig, follow};
+use pods_api_sources::apiserver::{ApiServerConfig, follow};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
