@@ -4,8 +4,8 @@
 mod template;
 
 use bytes::Bytes;
-use pods_api_base::wire::testing::{encode, plausible_json};
 use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_wire::testing::{encode, plausible_json};
 use prost::Message as _;
 use serde_json::{Value, json};
 

@@ -8,11 +8,11 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
 use pods_api_proto::podsapi::v1::MetadataEvent;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{WatchPodsEvent, WatchPodsRequest};
+use pods_api_wire::{encode_pod, parse_json};
 use pods_bench::measure::Usage;
 use pods_bench::units::{Unit, count};
 use prost::Message as _;

@@ -9,12 +9,12 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pods_api_base::wire::Mask;
 use pods_api_core::pod::testing::PodSketch;
 use pods_api_core::pod::{
     ArcCell, ByteMeter, Now, Snapshot, SourceId, SourcePod, StoreConfig, StoreWriter, Update,
 };
 use pods_api_core::watch::{Contract, Hub, Next, Publisher, View, WatchOptions, Watcher};
+use pods_api_wire::Mask;
 
 const POD_BYTES: usize = 6_000;
 const NODE_SIZES: [usize; 3] = [100, 1_000, 10_000];

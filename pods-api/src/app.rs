@@ -57,12 +57,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use error::{AppError, EXIT_INTERNAL};
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::lifecycle::StopSignals;
-use pods_api_base::util::supervisor;
 use pods_api_cli::EXIT_USAGE;
 use pods_api_core::pod::NodeName;
+use pods_api_process::blocking::Blocking;
+use pods_api_process::causes::with_causes;
+use pods_api_process::lifecycle::StopSignals;
+use pods_api_process::supervisor;
 use pods_api_sources::kernel;
 use server::Server;
 use server_policy::ServerPolicy;

@@ -24,10 +24,10 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pods_api_base::net::transport::{ListenerConfig, SocketGroup, TransportMode};
 use pods_api_core::access::{Peer, Policy, RateConfig, ResourceLimits, Rule, Subject};
 use pods_api_core::cgroup::path::CgroupRoot;
 use pods_api_core::pod::{Snapshot, SourceId};
+use pods_api_net::transport::{ListenerConfig, SocketGroup, TransportMode};
 use pods_api_sources::kernel::EbpfConfig;
 
 /// The validated configuration of the server. All paths are absolute.

@@ -11,8 +11,10 @@
 //! | [`pods_api_cli`] | The commands that ask a server | The core |
 //! | [`pods_api_kubernetes`] | The Kubernetes API, and the proxy for moved agents | The core |
 //! | [`pods_api_sources`] | The API server, the kubelet, the manifests, the container runtime and the kernel | The core |
-//! | [`pods_api_core`] | The store of pods, watches, access rules and the gRPC API | The base |
-//! | [`pods_api_base`] | Sockets, HTTP/2, encodings and threads | |
+//! | [`pods_api_core`] | The store of pods, watches, access rules and the gRPC API | The three below |
+//! | [`pods_api_wire`] | Pods as protobuf, JSON and YAML, and field masks | |
+//! | [`pods_api_net`] | Sockets, HTTP/2 and TLS | The process |
+//! | [`pods_api_process`] | Threads, signals and files | |
 //!
 //! # Modules
 //!

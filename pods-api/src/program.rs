@@ -8,9 +8,9 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, Parser, Subcommand};
-use pods_api_base::util::commit::set_commit;
 use pods_api_cli as cli;
 use pods_api_cli::EXIT_USAGE;
+use pods_api_process::commit::set_commit;
 
 use crate::app;
 use crate::config::{ServeArgs, StandbyArgs};

@@ -224,12 +224,15 @@ pub(crate) fn run_with_sanitizer() -> Result<()> {
     tests.env("ASAN_OPTIONS", "detect_leaks=0");
     tests.args([
         "test",
-        "--package=pods-api-base",
+        "--package=pods-api-net",
         "--package=pods-api-core",
         "--lib",
         "--target=host-tuple",
         "--",
-        "net::",
+        "transport::",
+        "pages::",
+        "http2::",
+        "tcp_port::",
         "access::peer::",
     ]);
     crate::shell::run(&mut tests)

@@ -270,7 +270,7 @@ pub(crate) struct Binaries {
     platform: Platform,
     /// The tests in `pods-api/tests/system`.
     tests: PathBuf,
-    /// The unit tests of `pods-api-base`, which has the transport.
+    /// The unit tests of `pods-api-net`, which has the transport.
     unit_tests: PathBuf,
     server: PathBuf,
     release: Option<ReleaseFiles>,
@@ -319,7 +319,7 @@ impl Binaries {
         Ok(Self {
             platform,
             tests: program("system")?,
-            unit_tests: program("pods_api_base")?,
+            unit_tests: program("pods_api_net")?,
             server,
             release: None,
         })

@@ -2,8 +2,8 @@
 //! an informer of client-go at the API server. Each measurement is a new process of the program in
 //! `bench/caches`.
 
-use pods_api_base::wire::testing::plausible_json;
 use pods_api_testnode::{Component, TestNode};
+use pods_api_wire::testing::plausible_json;
 use pods_bench::units::Unit;
 use serde_json::json;
 

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::ensure;
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStatus, Pod};
 use pods_api_proto::v1alpha1::EventType;
 use pods_api_testnode::{NODE_NAME, TEST_IMAGE, TestNode};
+use pods_api_wire::{encode_pod, parse_json};
 use pods_bench::load::Target;
 use pods_bench::measure::Spread;
 use pods_bench::random::Random;

@@ -8,8 +8,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd as _;
 
 use anyhow::Context as _;
-use pods_api_base::wire::testing::plausible_json;
 use pods_api_testnode::{Component, TestNode};
+use pods_api_wire::testing::plausible_json;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

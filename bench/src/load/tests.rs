@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use ::tonic::Code;
 use bytes::Bytes;
-use pods_api_base::wire::PodEdit;
 use pods_api_sources::manifest::{Origin, decode};
+use pods_api_wire::PodEdit;
 use pods_bench::client::{DEFAULT_WINDOW_BYTES, EncodedCall, Settings};
 use pods_bench::load::{
     LoadOutcome, RequestPace, RequestPlan, SingleCaller, Target, Watchers, get_calls, list_pods, request,

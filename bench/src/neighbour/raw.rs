@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use pods_api_base::net::http2::ErrorCode;
-use pods_api_base::net::http2::frame::{self, FrameHeader, FrameKind, flag};
+use pods_api_net::http2::ErrorCode;
+use pods_api_net::http2::frame::{self, FrameHeader, FrameKind, flag};
 use pods_bench::client::{DEFAULT_WINDOW_BYTES, read_u32};
 
 /// A server that takes longer has failed.

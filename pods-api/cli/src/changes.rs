@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::error::Error as _;
 
 use bytes::Bytes;
-use pods_api_base::wire::PodView;
 use pods_api_proto::v1alpha1::EventType;
+use pods_api_wire::PodView;
 
 use super::container_stream::ContainerFeed;
 use super::containers::{ListedContainer, add_processes, containers};

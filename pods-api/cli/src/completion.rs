@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate, PathCompleter, ValueCompleter as _};
 use clap_complete::env::{CompleteEnv, Shells};
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::ServerAddress;
 use super::connect::connect_to_pods_api;

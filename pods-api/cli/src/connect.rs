@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
-use pods_api_base::util::dial;
+use pods_api_core::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
+use pods_api_net::dial;
 use tokio::net::UnixStream;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
@@ -20,7 +20,7 @@ use super::error::ClientError;
 use super::output::print_note;
 
 /// The largest message that the client accepts. A server with enough memory sends a list of this size.
-pub(super) const MESSAGE_LIMIT: usize = pods_api_base::util::memory::MAX_LIST_BYTES;
+pub(super) const MESSAGE_LIMIT: usize = pods_api_core::sizing::memory::MAX_LIST_BYTES;
 
 /// The flow-control window of each stream and of the connection. It allows a list of several megabytes in few
 /// round trips.

@@ -1,14 +1,14 @@
 //! `get containers`: lists the containers of pods with their main processes, cgroups and namespaces.
 
-use pods_api_base::util::durations::format_duration;
-use pods_api_base::wire::{Mask, format_rfc3339, without_scheme};
 use pods_api_core::columns::{HIDDEN, Shown, is_sidecar};
 use pods_api_core::pod::Now;
+use pods_api_process::durations::format_duration;
 use pods_api_proto::k8s::io::api::core::v1::{
     Container, ContainerState, ContainerStateTerminated, ContainerStatus, Pod,
 };
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
 use pods_api_proto::podsapi::v1::Container as KernelContainer;
+use pods_api_wire::{Mask, format_rfc3339, without_scheme};
 use serde_json::{Value, json};
 
 use super::container_stream::ContainerFeed;

@@ -7,7 +7,7 @@ mod release;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use pods_api_base::util::defaults::{DEFAULT_SOCKET, DEFAULT_STANDBY_ADMIN, KUBELET_SOCKET};
+use pods_api_core::defaults::{DEFAULT_SOCKET, DEFAULT_STANDBY_ADMIN, KUBELET_SOCKET};
 use pods_api_core::service::{CheckState, ReadinessCheck, ServerStatus};
 
 use self::checks::CheckDefinition;

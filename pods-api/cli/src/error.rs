@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pods_api_base::util::defaults::KUBELET_SOCKET;
+use pods_api_core::defaults::KUBELET_SOCKET;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -108,7 +108,7 @@ pub(super) enum ClientError {
     #[error("the server sent a pod that does not decode")]
     Decode(#[from] prost::DecodeError),
     #[error("the server sent a pod that cannot be shown")]
-    Show(#[from] pods_api_base::wire::DecodeError),
+    Show(#[from] pods_api_wire::DecodeError),
     #[error("--fields selects what is printed of whole pods; add -o json or -o yaml")]
     FieldsNeedObjects,
     #[error("--output-watch-events has no effect on {0}")]

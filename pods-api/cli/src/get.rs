@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use pods_api_base::util::durations::parse_duration;
-use pods_api_base::wire::Mask;
 use pods_api_core::pod::Namespace;
+use pods_api_process::durations::parse_duration;
+use pods_api_wire::Mask;
 use tokio::time::timeout;
 
 use super::ServerAddress;

@@ -26,7 +26,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use pods_api_base::wire::decode_yaml_text;
+use pods_api_wire::decode_yaml_text;
 
 use super::error::ClientError;
 use super::output::print_note;

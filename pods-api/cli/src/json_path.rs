@@ -8,7 +8,7 @@ use std::str::FromStr;
 use jsonpath_rust::parser::model::{JpQuery, Segment, Selector};
 use jsonpath_rust::parser::parse_json_path;
 use jsonpath_rust::query::js_path_process;
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 use serde_json::Value;
 
 use super::error::ClientError;

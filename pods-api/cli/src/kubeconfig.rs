@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use pods_api_base::util::defaults::{DEFAULT_STATE_DIRECTORY, KUBECONFIG};
+use pods_api_core::defaults::{DEFAULT_STATE_DIRECTORY, KUBECONFIG};
 
 use super::error::ClientError;
 use super::output::print_note;

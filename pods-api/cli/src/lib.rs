@@ -54,7 +54,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 pub use completion::complete;
 use error::ClientError;
-use pods_api_base::util::causes::with_causes;
+use pods_api_process::causes::with_causes;
 
 /// The exit code of the program for an invalid command line or configuration.
 pub const EXIT_USAGE: u8 = 64;

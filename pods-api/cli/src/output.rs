@@ -4,9 +4,9 @@ use std::io::{self, BufWriter, Write};
 use std::str::FromStr;
 
 use clap::ValueEnum;
-use pods_api_base::wire;
 use pods_api_core::columns::Shown;
 use pods_api_proto::v1alpha1::EventType;
+use pods_api_wire as wire;
 use serde::Serialize;
 use serde_json::{Value, json};
 

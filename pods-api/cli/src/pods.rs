@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use pods_api_base::wire::{self, Mask, format_rfc3339};
 use pods_api_core::access::{Grant, Rule};
 use pods_api_core::columns::{COLUMNS, PodRow, Shown, creation_time};
 use pods_api_core::pod::{FieldSelector, Now};
@@ -19,6 +18,7 @@ use pods_api_proto::podsapi::v1::WhoAmIRequest;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{GetPodRequest, ListPodsRequest, WatchPodsEvent, WatchPodsRequest};
+use pods_api_wire::{self as wire, Mask, format_rfc3339};
 use serde_json::Value;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
@@ -301,7 +301,7 @@ mod tests {
         let selector = vec!["status.phase!=Failed"; 64].join(",");
         let field_selector = Some(FieldSelector::parse(&selector).unwrap());
         let selection = PodSelection { field_selector, ..Default::default() };
-        let channel = pods_api_base::util::dial::endpoint().connect_lazy();
+        let channel = pods_api_net::dial::endpoint().connect_lazy();
         let request = PodClient::new(channel, selection, column_fields(), Mask::All).request(());
         let fields = request.metadata().get("x-kubernetes-fieldmask").unwrap().to_str().unwrap();
         assert!(Mask::parse(fields).unwrap().contains("status.phase"), "{fields}");

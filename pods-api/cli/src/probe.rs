@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use pods_api_base::util::probe::{READY, address, is_same_user};
+use pods_api_process::probe::{READY, address, is_same_user};
 
 use super::error::ClientError;
 

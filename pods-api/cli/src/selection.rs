@@ -4,12 +4,12 @@ use std::collections::HashSet;
 use std::fmt;
 
 use clap::Args;
-use pods_api_base::wire::Mask;
 use pods_api_core::access::Grant;
 use pods_api_core::cgroup::path::is_uid;
 use pods_api_core::pod::{FieldSelector, Namespace, Selector};
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pods_api_wire::Mask;
 
 use super::completion::namespace;
 

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use pods_api_base::wire::Quantity;
+use pods_api_wire::Quantity;
 use serde_json::Value;
 
 use super::error::ClientError;
@@ -60,7 +60,7 @@ fn compare(a: &Value, b: &Value) -> Ordering {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::Mask;
+    use pods_api_wire::Mask;
     use serde_json::json;
 
     use super::*;

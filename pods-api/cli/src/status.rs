@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use pods_api_base::util::defaults::{DEFAULT_ADMIN, DEFAULT_SOCKET};
+use pods_api_core::defaults::{DEFAULT_ADMIN, DEFAULT_SOCKET};
 use pods_api_core::service::{CheckState, ServerStatus};
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{StatusRequest, WhoAmIRequest};

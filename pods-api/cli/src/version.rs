@@ -1,9 +1,9 @@
 //! `version`: prints the version and the commit of this program, and of the server if one answers.
 
 use clap::Args;
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::commit::commit;
 use pods_api_core::service::ServerStatus;
+use pods_api_process::causes::with_causes;
+use pods_api_process::commit::commit;
 use serde::Serialize;
 
 use super::error::ClientError;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pods_api_base::util::durations::format_duration;
 use pods_api_core::columns::{HIDDEN, Shown};
+use pods_api_process::durations::format_duration;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::podsapi::v1::{Watcher, WatchersRequest};
 use serde_json::{Value, json};

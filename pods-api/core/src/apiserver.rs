@@ -10,6 +10,7 @@ pub mod connector;
 pub mod credentials;
 pub mod dns;
 mod error;
+mod event_buffer;
 mod event_splitter;
 mod failure;
 mod health;

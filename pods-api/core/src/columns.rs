@@ -9,10 +9,10 @@ use k8s::api::core::v1::{
     ContainerState, ContainerStateTerminated, ContainerStatus, Pod, PodIp, PodSpec, PodStatus,
 };
 use k8s::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use pods_api_base::util::durations::format_duration;
-use pods_api_base::wire::Mask;
-use pods_api_base::wire::annotations::CONFIG_SEEN;
+use pods_api_process::durations::format_duration;
 use pods_api_proto::k8s::io as k8s;
+use pods_api_wire::Mask;
+use pods_api_wire::annotations::CONFIG_SEEN;
 
 const UNKNOWN: &str = "<unknown>";
 pub const NONE: &str = "<none>";

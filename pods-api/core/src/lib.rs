@@ -22,6 +22,8 @@
 //! | 4 | `state` | Saves pods and the revision for the next start |
 //! | 5 | `columns` | The columns of `kubectl get pods` |
 //! | 5 | `pod` | The one writer: merges the sources, and publishes snapshots |
+//! | 6 | `sizing` | The largest node, the memory that pods need, and the budget of all caches |
+//! | 6 | `defaults` | The paths and addresses that both the server and the commands know |
 
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods))]
@@ -32,9 +34,11 @@ pub mod access;
 pub mod apiserver;
 pub mod cgroup;
 pub mod columns;
+pub mod defaults;
 pub mod grpc;
 pub mod objects;
 pub mod pod;
 pub mod service;
+pub mod sizing;
 pub mod state;
 pub mod watch;

@@ -30,10 +30,10 @@ pub use self::convert::decode;
 pub use self::listed::ListedObject;
 use self::listed::OutdatedObjects;
 pub use self::object::{ClusterObject, ObjectKind};
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::lock;
-use pods_api_base::util::memory::{ListBudget, ListLimit};
-use pods_api_base::util::supervisor::supervised;
+use crate::sizing::memory::{ListBudget, ListLimit};
+use pods_api_process::blocking::Blocking;
+use pods_api_process::lock;
+use pods_api_process::supervisor::supervised;
 
 use self::pod_namespaces::PodNamespaces;
 use self::saved::{ObjectWriter, SavedObjects};

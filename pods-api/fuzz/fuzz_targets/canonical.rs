@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::wire::canonical_pod;
+use pods_api_wire::canonical_pod;
 
 fuzz_target!(|data: &[u8]| {
     if let Ok(canonical) = canonical_pod(&Bytes::copy_from_slice(data)) {

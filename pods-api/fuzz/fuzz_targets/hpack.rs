@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::net::http2::hpack::{Decoder, Encoder, FieldSink, HpackError, huffman};
+use pods_api_net::http2::hpack::{Decoder, Encoder, FieldSink, HpackError, huffman};
 
 /// Names and values.
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::net::http2::{Connection, ConnectionEvent, ErrorCode, FieldBlock, Http2Config};
-use pods_api_base::net::transport::Outgoing;
+use pods_api_net::http2::{Connection, ConnectionEvent, ErrorCode, FieldBlock, Http2Config};
+use pods_api_net::transport::Outgoing;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The memory that a connection with this configuration may use, in addition to its responses.

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::wire::{canonical_pod, encode_pod, parse_json, pod_to_json};
+use pods_api_wire::{canonical_pod, encode_pod, parse_json, pod_to_json};
 
 fuzz_target!(|data: &[u8]| {
     let Ok(node) = parse_json(data) else { return };

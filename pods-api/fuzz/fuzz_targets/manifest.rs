@@ -5,8 +5,8 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::wire::{PodView, canonical_pod};
 use pods_api_sources::manifest::{Origin, decode};
+use pods_api_wire::{PodView, canonical_pod};
 
 fuzz_target!(|data: &[u8]| {
     let path = Path::new("/m/a");

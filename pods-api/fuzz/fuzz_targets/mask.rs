@@ -3,12 +3,12 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 fuzz_target!(|input: (&str, &[u8], &[u8])| {
     let (paths, encoded, pod) = input;
     for mask in [Mask::parse(paths), Mask::from_field_mask(encoded)].into_iter().flatten() {
-        if !mask.to_string().is_empty() && mask.to_string().len() <= pods_api_base::wire::MAX_MASK_BYTES {
+        if !mask.to_string().is_empty() && mask.to_string().len() <= pods_api_wire::MAX_MASK_BYTES {
             assert_eq!(Mask::parse(&mask.to_string()).as_ref(), Ok(&mask));
         }
         let mut once = Vec::new();

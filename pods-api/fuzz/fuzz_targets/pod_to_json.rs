@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::wire::{canonical_pod, json_to_yaml, parse_json, parse_yaml, pod_to_json};
+use pods_api_wire::{canonical_pod, json_to_yaml, parse_json, parse_yaml, pod_to_json};
 
 fuzz_target!(|data: &[u8]| {
     let Ok(json) = pod_to_json(data) else { return };
@@ -16,6 +16,6 @@ fuzz_target!(|data: &[u8]| {
     assert_eq!(encodings(&from_yaml), encodings(&from_json));
 });
 
-fn encodings(node: &pods_api_base::wire::TreeNode) -> Result<Bytes, String> {
-    pods_api_base::wire::encode_pod(node).map_err(|error| error.message)
+fn encodings(node: &pods_api_wire::TreeNode) -> Result<Bytes, String> {
+    pods_api_wire::encode_pod(node).map_err(|error| error.message)
 }

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::wire::Quantity;
+use pods_api_wire::Quantity;
 
 fuzz_target!(|data: &str| {
     let Ok(mut quantity) = Quantity::parse(data) else { return };

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::wire::{PodEdit, PodView, canonical_pod};
+use pods_api_wire::{PodEdit, PodView, canonical_pod};
 
 fuzz_target!(|input: (&[u8], &str, &str, i64)| {
     let (data, key, value, seconds) = input;

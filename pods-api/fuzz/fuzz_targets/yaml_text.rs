@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_base::wire::{TreeNode, Value, parse_json, parse_yaml};
+use pods_api_wire::{TreeNode, Value, parse_json, parse_yaml};
 
 fuzz_target!(|data: &[u8]| {
     match parse_yaml(data) {

@@ -58,12 +58,12 @@ use directory::AccountDirectory;
 use discovery_copies::DiscoveryCopies;
 use host_aliases::HostAliases;
 use plan::{CacheState, ClusterState, Plan, Read};
-use pods_api_base::util::lock;
-use pods_api_base::util::supervisor::supervised;
 use pods_api_core::apiserver::{Availability, Health, HealthMonitor};
 use pods_api_core::objects::ClusterObjects;
 use pods_api_core::pod::injection::VIEW_LABEL;
 use pods_api_core::pod::{ClusterFacts, NodeName};
+use pods_api_process::lock;
+use pods_api_process::supervisor::supervised;
 
 use crate::api::agents::{AgentSession, ServeAgents};
 use crate::api::answer::KubernetesApi;

@@ -29,9 +29,9 @@ pub use pods_api_core::apiserver::{EventSplitter, MediaType, WatchEvent as PodEv
 use std::io;
 
 use kube_client::Client;
-use pods_api_base::util::lifecycle::AsyncThread;
 use pods_api_core::apiserver::{Connect, clock};
 use pods_api_core::pod::Update;
+use pods_api_process::lifecycle::AsyncThread;
 
 use super::SourceHandle;
 

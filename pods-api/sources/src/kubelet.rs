@@ -33,8 +33,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use pods_api_base::util::lifecycle::AsyncThread;
 use pods_api_core::pod::{ArcCell, Update};
+use pods_api_process::lifecycle::AsyncThread;
 use tokio::sync::Notify;
 
 use super::SourceHandle;

@@ -1,8 +1,8 @@
 //! The annotations that the kubelet adds to a pod from the API server. Every source adds the same ones, so
 //! clients see no change when another source takes over. No I/O.
 
-use pods_api_base::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
-use pods_api_base::wire::{PodEdit, PodView, format_rfc3339};
+use pods_api_wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
+use pods_api_wire::{PodEdit, PodView, format_rfc3339};
 
 /// Adds the annotations to an edit of `pod`.
 ///

@@ -23,8 +23,8 @@ mod testing;
 
 use std::sync::Arc;
 
-use pods_api_base::util::lifecycle::AsyncThread;
 use pods_api_core::pod::ArcCell;
+use pods_api_process::lifecycle::AsyncThread;
 
 /// A running source. Dropping this stops it.
 #[derive(Debug)]

@@ -32,8 +32,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use pods_api_base::util::supervisor::spawn_thread;
 use pods_api_core::pod::{ArcCell, NodeName, Update};
+use pods_api_process::supervisor::spawn_thread;
 use rustix::event::EventfdFlags;
 
 /// The running source. Dropping it stops it.

@@ -37,10 +37,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use pods_api_base::util::supervisor::isolated;
 use pods_api_core::pod::PodUid;
 use pods_api_core::pod::outage::{OutageReport, ProbeOutcome, ProbeRun, ProbeTarget};
 use pods_api_core::pod::status::ContainerProbe;
+use pods_api_process::supervisor::isolated;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};

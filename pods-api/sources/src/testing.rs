@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use pods_api_base::wire::PodView;
 use pods_api_core::pod::{SourcePod, Update};
+use pods_api_wire::PodView;
 
 /// The pods that the store has after the updates of one source.
 #[derive(Debug, Default)]

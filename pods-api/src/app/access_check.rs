@@ -4,9 +4,9 @@
 
 use std::time::Instant;
 
-use pods_api_base::util::durations::format_age;
 use pods_api_core::access::{Entry, EntryEffect, Subject, UsageSource, UsageTotals, lacks_peer_pidfd};
 use pods_api_core::service::{CheckState, ReadinessCheck, Service};
+use pods_api_process::durations::format_age;
 use pods_api_sources::kernel::KernelView;
 
 use super::status_view::{check, with_problems};

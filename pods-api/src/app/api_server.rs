@@ -5,8 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use kube_client::Client;
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::lock;
 use pods_api_core::apiserver::connector::AnonymousConnector;
 use pods_api_core::apiserver::credentials::{
     Credentials, CredentialsError, Discovery, on_credentials_thread,
@@ -15,6 +13,8 @@ use pods_api_core::apiserver::{Connect, ConnectError, HealthMonitor};
 use pods_api_core::pod::{ArcCell, NodeName, SourceId};
 use pods_api_core::state::SavedPods;
 use pods_api_kubernetes::api::tokens::{ApiServerConnection, Authenticator};
+use pods_api_process::causes::with_causes;
+use pods_api_process::lock;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tracing::info;

@@ -5,13 +5,13 @@ use std::os::fd::AsFd as _;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use pods_api_base::net::transport::{Listener, Reactor, ReactorConfig, ReactorResources, ShutdownOutcome};
-use pods_api_base::util::blocking::Blocking;
 use pods_api_core::access::{Grant, Identify, Identity, Shares};
 use pods_api_core::grpc::GrpcServer;
 use pods_api_core::pod::{Pid, PodUid};
 use pods_api_core::service::{RefusalLog, Service};
 use pods_api_core::watch::Hub;
+use pods_api_net::transport::{Listener, Reactor, ReactorConfig, ReactorResources, ShutdownOutcome};
+use pods_api_process::blocking::Blocking;
 use pods_api_sources::kernel::{ContainerThread, Locator};
 use rustix::process::{PidfdFlags, getpid, pidfd_open};
 use tonic::service::Routes;

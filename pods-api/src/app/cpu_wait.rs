@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::durations::format_age;
-use pods_api_base::util::lock;
+use pods_api_process::durations::format_age;
+use pods_api_process::lock;
 
 use super::health::is_service_of_systemd;
 

@@ -1,9 +1,9 @@
 //! The limit of open files (RLIMIT_NOFILE). Clients must not use up the file descriptors that the server
 //! needs to read manifests and to connect to its sources.
 
-use pods_api_base::net::transport::MAX_UNREAD_SOCKETS;
 use pods_api_core::access::{ResourceLimits, Shares};
 use pods_api_kubernetes::api::max_new_connections;
+use pods_api_net::transport::MAX_UNREAD_SOCKETS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::app::admin;

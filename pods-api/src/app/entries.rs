@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pods_api_base::util::blocking::Blocking;
 use pods_api_core::access::{CurrentEntries, Entries, EntryEffect, Policy};
+use pods_api_process::blocking::Blocking;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::{info, warn};

@@ -4,11 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use pods_api_base::net::transport::{BindError, StartError};
 use pods_api_cli::EXIT_USAGE;
 use pods_api_core::apiserver::credentials::{CredentialsError, NodeNameError};
 use pods_api_core::pod::NodeName;
 use pods_api_kubernetes::api::CertificateError;
+use pods_api_net::transport::{BindError, StartError};
 use pods_api_sources::kernel::EbpfUnavailable;
 
 use super::seccomp::SeccompError;
@@ -32,7 +32,7 @@ pub(super) enum AppError {
     Admin { address: SocketAddr, source: io::Error },
     /// A task has ended without which the server would show outdated pods or not answer.
     #[error("internal failure; please report this with the log")]
-    Task(#[from] pods_api_base::util::supervisor::TaskFailure),
+    Task(#[from] pods_api_process::supervisor::TaskFailure),
     /// The eBPF programs are required and cannot be loaded.
     #[error("--ebpf require: {0}")]
     Ebpf(EbpfUnavailable),

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use pods_api_base::net::transport::{Listener, ListenerConfig, OtherServer, Reactor, SocketOwner};
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::lock;
+use pods_api_net::transport::{Listener, ListenerConfig, OtherServer, Reactor, SocketOwner};
+use pods_api_process::causes::with_causes;
+use pods_api_process::lock;
 use rustix::fs::{StatVfsMountFlags, statvfs};
 use tracing::{info, warn};
 

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::util::memory::{ListLimit, MIB, MemoryLimit, MemoryUse};
 use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_core::sizing::cache_budget::CacheBudget;
+use pods_api_core::sizing::memory::{ListLimit, MIB, MemoryLimit, MemoryUse};
 use pods_api_sources::kernel::{CgroupLimit, MemoryCgroup};
 
 use super::health::is_service_of_systemd;

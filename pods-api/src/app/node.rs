@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use pods_api_base::net::transport::{Listener, OtherServer};
 use pods_api_core::apiserver::credentials::{Credentials, Discovery, host_name, node_name};
 use pods_api_core::objects::ClusterObjects;
 use pods_api_core::pod::{ClusterFacts, NodeName, PodPool, SourceId};
 use pods_api_core::state::{SavedPods, SecretsOwner};
+use pods_api_net::transport::{Listener, OtherServer};
 use pods_api_sources::manifest::{ManifestLocation, find_manifests};
 use tokio::sync::watch;
 use tracing::{info, warn};

@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use kube_client::Client;
-use pods_api_base::util::blocking::Blocking;
 use pods_api_core::apiserver::Connect;
 use pods_api_core::apiserver::credentials::{ask_node_name, host_name};
 use pods_api_core::pod::NodeName;
 use pods_api_core::state::{load_node_name, save_node_name};
+use pods_api_process::blocking::Blocking;
 use tracing::{debug, warn};
 
 use super::api_server::ApiServerAccess;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use pods_api_base::util::supervisor::supervised;
 use pods_api_core::apiserver::HealthMonitor;
 use pods_api_core::objects::pod_namespaces::PodSources;
 use pods_api_core::objects::{ClusterObjects, ObjectKind};
 use pods_api_core::pod::{ArcCell, ClusterFacts, NodeName};
 use pods_api_core::service::{CheckState, ReadinessCheck};
 use pods_api_core::watch::MetadataHub;
+use pods_api_process::supervisor::supervised;
 use pods_api_proto::podsapi::v1::kind_status::State;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -18,8 +18,8 @@
 
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::durations::format_age;
 use pods_api_core::pod::SourceId;
+use pods_api_process::durations::format_age;
 
 /// A stall of a disk that is shorter harms nobody.
 const MAX_WRITE_TIME: Duration = Duration::from_secs(10);

@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::durations::format_age;
 use pods_api_core::apiserver::credentials::running_plugin;
 use pods_api_core::apiserver::dns::{self, DnsProblem};
 use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_process::durations::format_age;
 
 /// A review of a token waits this long for the credentials.
 const SLOW_PLUGIN: Duration = Duration::from_secs(5);

@@ -6,9 +6,9 @@
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use pods_api_base::net::transport::{BindError, Rebound};
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::lock;
+use pods_api_net::transport::{BindError, Rebound};
+use pods_api_process::causes::with_causes;
+use pods_api_process::lock;
 use tracing::{error, info, warn};
 
 /// The socket, and why clients cannot find it at the moment.

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use pods_api_base::util::lock;
 use pods_api_core::access::Shares;
 use pods_api_core::objects::ClusterObjects;
 use pods_api_core::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, StoreThread};
@@ -11,6 +10,7 @@ use pods_api_core::service::OpenLists;
 use pods_api_core::state::{RevisionMark, SaverWaker};
 use pods_api_core::watch::Hub;
 use pods_api_kubernetes::api::PodTimeline;
+use pods_api_process::lock;
 use pods_api_sources::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup};
 
 use super::AppError;

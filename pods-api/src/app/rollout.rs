@@ -2,11 +2,11 @@
 
 use std::time::SystemTime;
 
-use pods_api_base::wire::pod_to_json;
 use pods_api_core::apiserver::clock::cluster_time;
 use pods_api_core::pod::Snapshot;
 use pods_api_core::pod::rollout::{SERVER_LABEL, stall};
 use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_wire::pod_to_json;
 
 /// Returns the check while the node has two servers.
 pub(super) fn check(pods: &Snapshot) -> Option<ReadinessCheck> {

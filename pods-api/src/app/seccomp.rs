@@ -14,8 +14,8 @@ mod calls;
 use std::collections::BTreeMap;
 use std::{env, io};
 
-use pods_api_base::net::transport::REGISTER_OPCODES;
 use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_net::transport::REGISTER_OPCODES;
 use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
     SeccompRule,
@@ -64,7 +64,7 @@ impl Filters {
     /// Installs the server's own filter if that `is_wanted`. Fails only if the server then has no filter at
     /// all. The calling thread must have `no_new_privs`.
     pub(super) fn install(is_wanted: bool) -> Result<Self, SeccompError> {
-        let has_inherited = pods_api_base::net::transport::has_seccomp_filter();
+        let has_inherited = pods_api_net::transport::has_seccomp_filter();
         if !is_wanted {
             return Ok(Self { own: OwnFilter::Off, has_inherited });
         }

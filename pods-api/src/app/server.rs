@@ -4,12 +4,12 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use futures_util::future::{join, join3};
-use pods_api_base::net::transport::Listener;
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::util::supervisor::{self, supervised};
 use pods_api_core::pod::idle::SWEEP_INTERVAL;
+use pods_api_core::sizing::cache_budget::CacheBudget;
 use pods_api_core::state;
+use pods_api_net::transport::Listener;
+use pods_api_process::blocking::Blocking;
+use pods_api_process::supervisor::{self, supervised};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use pods_api_base::util::blocking::Blocking;
 use pods_api_core::access::Entries;
 use pods_api_core::state::BackgroundFile;
+use pods_api_process::blocking::Blocking;
 use tokio::time::timeout;
 use tracing::info;
 

@@ -9,9 +9,9 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use pods_api_base::net::tcp_port::TcpPort;
-use pods_api_base::net::transport::{BindError, Listener};
 use pods_api_core::access::lacks_peer_pidfd;
+use pods_api_net::tcp_port::TcpPort;
+use pods_api_net::transport::{BindError, Listener};
 
 use super::pipeline::Pipeline;
 use super::{AppError, admin};

@@ -18,18 +18,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::lifecycle::AsyncThread;
-use pods_api_base::util::memory::ListLimit;
-use pods_api_base::wire::PodView;
 use pods_api_core::apiserver::Identity;
 use pods_api_core::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
+use pods_api_core::sizing::memory::ListLimit;
 use pods_api_core::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
+use pods_api_process::lifecycle::AsyncThread;
 use pods_api_sources::apiserver::{self, ApiServerConfig, ApiServerReport};
 use pods_api_sources::cri::{NodeView, RuntimeConfig, RuntimeSource, RuntimeStatus};
 use pods_api_sources::kernel::KernelView;
 use pods_api_sources::kubelet::{self, UpstreamConfig, UpstreamHints, UpstreamLink, UpstreamReport};
 use pods_api_sources::manifest::{ManifestConfig, ManifestReport, ManifestSource};
 use pods_api_sources::{SourceHandle, prober};
+use pods_api_wire::PodView;
 
 use super::AppError;
 use super::api_server::CurrentLogin;

@@ -9,9 +9,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use crossbeam::atomic::AtomicCell;
-use pods_api_base::util::probe;
-use pods_api_base::util::supervisor::spawn_thread;
 use pods_api_core::service::{CheckState, ReportStatus};
+use pods_api_process::probe;
+use pods_api_process::supervisor::spawn_thread;
 
 /// The pause after a failed accept, for example because there are too many open files.
 const RETRY: Duration = Duration::from_millis(100);

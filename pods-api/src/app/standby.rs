@@ -16,16 +16,16 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::lifecycle::StopSignals;
-use pods_api_base::util::supervisor::{self, supervised};
 use pods_api_core::access::Policy;
 use pods_api_core::apiserver::Identity;
 use pods_api_core::state::{self, AUTHORITY_DIRECTORY};
 use pods_api_kubernetes::api::CertificateAuthority;
 use pods_api_kubernetes::api::network::StandbyConnections;
 use pods_api_kubernetes::proxy::AgentProxy;
+use pods_api_process::blocking::Blocking;
+use pods_api_process::causes::with_causes;
+use pods_api_process::lifecycle::StopSignals;
+use pods_api_process::supervisor::{self, supervised};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -128,7 +128,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
         failure: None,
     };
     let mut listeners = StandbyListeners::new(tls);
-    pods_api_base::util::scheduling::ask_for_short_slice();
+    pods_api_process::scheduling::ask_for_short_slice();
     standby.serve_until(signal, &mut listeners, &mut contact, &status).await?;
 
     supervisor::expect_ends();

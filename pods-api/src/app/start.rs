@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pods_api_base::net::transport::ReactorResources;
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::supervisor;
 use pods_api_core::access::Shares;
 use pods_api_kubernetes::api::NetworkAddress;
+use pods_api_net::transport::ReactorResources;
+use pods_api_process::blocking::Blocking;
+use pods_api_process::supervisor;
 use pods_api_sources::kernel::{self, EbpfState, KernelPrograms};
 use tokio::time::timeout;
 

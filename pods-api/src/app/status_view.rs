@@ -4,14 +4,14 @@
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use pods_api_base::net::transport::{ReactorMonitor, ReactorStatus};
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::util::commit::commit;
-use pods_api_base::util::memory::MemoryUse;
 use pods_api_core::grpc::GrpcServer;
 use pods_api_core::objects::ClusterObjects;
 use pods_api_core::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus, Service};
+use pods_api_core::sizing::cache_budget::CacheBudget;
+use pods_api_core::sizing::memory::MemoryUse;
 use pods_api_core::state::{SaveReport, oldest_write};
+use pods_api_net::transport::{ReactorMonitor, ReactorStatus};
+use pods_api_process::commit::commit;
 use pods_api_sources::kernel::{EbpfState, EbpfUnavailable, KernelView, MemoryCgroup};
 use prometheus_client::registry::Registry;
 

@@ -70,7 +70,7 @@ fn log_panics() {
                 tracing::error!(target: "panic", "{frame}");
             }
         }
-        pods_api_base::util::supervisor::report_panic();
+        pods_api_process::supervisor::report_panic();
     }));
 }
 

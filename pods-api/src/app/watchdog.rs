@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-use pods_api_base::net::tcp_port::TcpPort;
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::supervisor::spawn_thread;
+use pods_api_net::tcp_port::TcpPort;
+use pods_api_process::blocking::Blocking;
+use pods_api_process::supervisor::spawn_thread;
 use procfs::process::Process;
 use tokio::runtime::Handle;
 

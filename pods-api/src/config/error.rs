@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use pods_api_base::util::defaults::{
+use pods_api_core::defaults::{
     DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
 };
 

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use clap::builder::TypedValueParser as _;
 use clap::{ArgAction, Args};
-use pods_api_base::net::transport::{SocketGroup, TransportMode};
-use pods_api_base::util::defaults::DEFAULT_SOCKET;
 use pods_api_cli::socket_parser;
 use pods_api_core::access::{AccountName, Rule, Scope};
 use pods_api_core::cgroup::path::CgroupRoot;
+use pods_api_core::defaults::DEFAULT_SOCKET;
+use pods_api_net::transport::{SocketGroup, TransportMode};
 use pods_api_sources::kernel::EbpfMode;
 
 use super::parse::{

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 
 use clap::{Arg, Args};
-use pods_api_base::util::defaults::DEFAULT_STANDBY_ADMIN;
+use pods_api_core::defaults::DEFAULT_STANDBY_ADMIN;
 
 use super::{Config, ConfigError, ServeArgs, with_family_of_node};
 

@@ -1,7 +1,7 @@
 //! Flags and the configuration that they give.
 
 use clap::Parser;
-use pods_api_base::util::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
+use pods_api_core::defaults::{DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, KUBELET_SOCKET};
 use pods_api_sources::cri::default_sockets;
 use pods_api_sources::kernel::EbpfMode;
 

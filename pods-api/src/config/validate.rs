@@ -5,10 +5,10 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pods_api_base::util::defaults::{
+use pods_api_core::access::{Policy, RateConfig, ResourceLimits, Subject};
+use pods_api_core::defaults::{
     DEFAULT_ADMIN, DEFAULT_KUBERNETES_SOCKET, DEFAULT_SOCKET, DEFAULT_STATE_DIRECTORY, KUBELET_SOCKET,
 };
-use pods_api_core::access::{Policy, RateConfig, ResourceLimits, Subject};
 use pods_api_core::pod::SourceId;
 use pods_api_sources::cri::default_sockets;
 use pods_api_sources::kernel::EbpfConfig;

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
-use pods_api_base::net::http2::hpack::Encoder;
-use pods_api_base::net::transport::{Accept as _, Outgoing, Protocol as _, SocketRole, WorkBudget};
 use pods_api_core::access::{Identify, NoProcesses, Policy, RateConfig, ResourceLimits, Shares};
 use pods_api_core::grpc::{GrpcConnection, GrpcServer};
 use pods_api_core::pod::{ArcCell, ByteMeter, PodStore, SourceId, SourcePod, StoreConfig, Update};
 use pods_api_core::service::{OpenLists, RefusalLog, Service};
 use pods_api_core::watch::Hub;
+use pods_api_net::http2::hpack::Encoder;
+use pods_api_net::transport::{Accept as _, Outgoing, Protocol as _, SocketRole, WorkBudget};
 use pods_api_proto::k8s::io::api::core::v1::{Container, EnvVar, Pod, PodSpec};
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use pods_api_proto::v1alpha1::GetPodRequest;
@@ -74,7 +74,7 @@ impl Client {
 
     pub(crate) fn with(policy: Policy, identify: Arc<dyn Identify>) -> Self {
         // Build the tables of the schema now. This is done once per process, so it is no part of a call.
-        let _ = pods_api_base::wire::Mask::identity();
+        let _ = pods_api_wire::Mask::identity();
         let (snapshots, meter) = (Arc::new(ArcCell::default()), ByteMeter::default());
         let (hub, publisher) = Hub::new(snapshots.clone(), meter.clone(), usize::MAX);
         let unlimited = NonZeroU32::new(1_000_000_000).unwrap();

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pods_api_base::net::http2::hpack::{Decoder, FieldSink, huffman};
-use pods_api_base::wire::Mask;
-use pods_api_base::wire::testing::plausible_pod;
 use pods_api_core::pod::{ArcCell, ByteMeter, Now, SourceId, StoreConfig, StoreWriter, Update};
 use pods_api_core::watch::{Contract, Hub, Next, Publisher, View, WatchOptions, Watcher};
+use pods_api_net::http2::hpack::{Decoder, FieldSink, huffman};
+use pods_api_wire::Mask;
+use pods_api_wire::testing::plausible_pod;
 
 use crate::allocations::allocations_of;
 use crate::client::{CHANGING, MASK, PODS, pod};

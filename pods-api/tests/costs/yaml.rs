@@ -1,8 +1,8 @@
 //! The work of the YAML parser, and that of the checks of a manifest, grow no faster than the text.
 
-use pods_api_base::wire::parse_yaml;
 use pods_api_sources::manifest::{Origin, decode};
 use pods_api_testnode::{Need, can_run};
+use pods_api_wire::parse_yaml;
 
 use crate::{COUNTED, TOLERANCE, callgrind};
 

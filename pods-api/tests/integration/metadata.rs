@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
 use pods_api_proto::podsapi::v1::ObjectKind::{Namespace, Node};
 use pods_api_proto::podsapi::v1::kind_status::State;
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::json;
 use tempfile::TempDir;
 use tonic::Code;

@@ -7,7 +7,7 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use pods_api_base::net::http2::hpack::{Decoder, Encoder, FieldSink};
+use pods_api_net::http2::hpack::{Decoder, Encoder, FieldSink};
 use tonic::Code;
 
 use crate::harness::TIMEOUT;

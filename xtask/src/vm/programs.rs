@@ -33,7 +33,7 @@ pub(super) fn files(binaries: &Binaries) -> Result<Vec<u8>> {
 
 /// Returns the files of a machine that runs the unit tests of both drivers.
 pub(super) fn transport_files(binaries: &Binaries) -> Result<Vec<u8>> {
-    let main = "ulimit -n 8192\nCI=1 exec /tests net::transport::tests:: --test-threads=1\n";
+    let main = "ulimit -n 8192\nCI=1 exec /tests transport::tests:: --test-threads=1\n";
     let files = machine::files(&binaries.platform, main)?;
     files.add_built_program(&binaries.platform, &binaries.unit_tests, "/tests")?;
     files.archive()

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
-use pods_api_base::net::http2::frame::{self, FrameHeader, FrameKind, flag};
-use pods_api_base::net::http2::{ErrorCode, hpack};
+use pods_api_net::http2::frame::{self, FrameHeader, FrameKind, flag};
+use pods_api_net::http2::{ErrorCode, hpack};
 use tonic::Code;
 
 use super::fields::{NEEDED_TABLE_BYTES, RequestEncoder, Trailers};

@@ -1,6 +1,6 @@
 //! The field sections of requests and responses, compressed with HPACK (RFC 7541).
 
-use pods_api_base::net::http2::hpack;
+use pods_api_net::http2::hpack;
 use tonic::Code;
 
 use super::EncodedCall;

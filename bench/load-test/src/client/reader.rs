@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use anyhow::ensure;
-use pods_api_base::net::http2::frame::{FrameHeader, HEADER_LEN, MIN_MAX_FRAME_SIZE};
+use pods_api_net::http2::frame::{FrameHeader, HEADER_LEN, MIN_MAX_FRAME_SIZE};
 
 /// The position in the frames of a connection.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Tests of [`ClientConnection`] with frames written by hand.
 
-use pods_api_base::net::http2::frame::{self, FrameHeader, FrameKind, flag};
+use pods_api_net::http2::frame::{self, FrameHeader, FrameKind, flag};
 
 use super::connection::{SETTINGS_MAX_CONCURRENT_STREAMS, append_settings};
 use super::*;

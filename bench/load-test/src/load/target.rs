@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use pods_api_base::wire::PodView;
 use pods_api_proto::v1alpha1::ListPodsResponse;
+use pods_api_wire::PodView;
 use prost::Message as _;
 use tokio::net::UnixStream;
 use tonic::{Code, Status};

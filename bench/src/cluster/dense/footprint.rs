@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use pods_api_base::wire::PodView;
 use pods_api_testnode::Component;
+use pods_api_wire::PodView;
 use pods_bench::load::list_pods;
 use pods_bench::measure::{Cost, Memory, Usage};
 use pods_bench::units::{Unit, bytes};

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use pods_api_base::wire::testing::plausible_json;
 use pods_api_testnode::NODE_NAME;
+use pods_api_wire::testing::plausible_json;
 use serde_json::{Value, json};
 
 /// The most namespaces that have pods on the node.

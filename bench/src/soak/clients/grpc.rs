@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use pods_api_base::wire::pod_to_json;
 use pods_api_client::{Event, Options, Pod, PodExt as _, Watch};
+use pods_api_wire::pod_to_json;
 use prost::Message as _;
 
 use super::Client;

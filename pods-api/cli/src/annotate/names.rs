@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::defaults::DEFAULT_SOCKET;
 use pods_api_client::{Cache, Client, ContainerCache, ContainerMatch, Key, Match, Options, Pod, PodExt as _};
 use pods_api_core::access::{Grant, Operation};
+use pods_api_core::defaults::DEFAULT_SOCKET;
 use tokio::time::timeout;
 
 use super::keys::{LineKey, LineKeys};

@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use pods_api_base::util::defaults::{DEFAULT_RESCAN, DEFAULT_RETENTION};
-use pods_api_base::wire::pod_to_json;
+use pods_api_core::defaults::{DEFAULT_RESCAN, DEFAULT_RETENTION};
 use pods_api_proto::podsapi::v1::WhoAmIRequest;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use pods_api_proto::v1alpha1::ListPodsRequest;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
+use pods_api_wire::pod_to_json;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};

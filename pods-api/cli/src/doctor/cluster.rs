@@ -6,13 +6,13 @@ use std::time::{Duration, SystemTime};
 use kube_client::Client;
 use kube_client::core::Request;
 use kube_client::core::params::ListParams;
-use pods_api_base::util::causes::with_causes;
 use pods_api_core::apiserver::clock::cluster_time;
 use pods_api_core::apiserver::credentials::{Credentials, Discovery};
 use pods_api_core::pod::injection::DIRECTORY_VOLUME;
 use pods_api_core::pod::injection::VIEW_LABEL;
 use pods_api_core::pod::rollout::{SERVER_LABEL, stall};
 use pods_api_core::service::{CheckState, ReadinessCheck};
+use pods_api_process::causes::with_causes;
 use serde_json::Value;
 
 use super::release::RemovedRelease;

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use pods_api_base::wire::{self, TextError, TreeNode};
+use pods_api_wire::{self as wire, TextError, TreeNode};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 

@@ -1,7 +1,7 @@
 //! Names the characters that break a manifest although it looks right: line ends of CR alone, and the spaces
 //! that text has after a copy from a web page or a chat.
 
-use pods_api_base::wire::spaces::{describe, find_near, is_unusual_space};
+use pods_api_wire::spaces::{describe, find_near, is_unusual_space};
 
 use super::Remark;
 use super::layout::LayoutNode;

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use pods_api_base::wire::YamlEvents;
+use pods_api_wire::YamlEvents;
 use serde_saphyr::granit_parser::{Event, ScalarStyle};
 
 use super::Remark;

@@ -1,6 +1,6 @@
 //! Writes new values in the notation of the text around them.
 
-use pods_api_base::wire::json_to_yaml;
+use pods_api_wire::json_to_yaml;
 use serde_json::Value;
 
 /// How a document is written.

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use pods_api_base::wire::decode_yaml_text;
+use pods_api_wire::decode_yaml_text;
 use serde_json::Value;
 
 use super::documents::{self, Budget};

@@ -1,4 +1,4 @@
-use pods_api_base::wire::json_to_yaml;
+use pods_api_wire::json_to_yaml;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use serde_json::{Value, json};

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use pods_api_base::wire::names::is_dns_subdomain;
-use pods_api_base::wire::number;
-use pods_api_base::wire::varint::text_of;
+use pods_api_wire::names::is_dns_subdomain;
+use pods_api_wire::number;
+use pods_api_wire::varint::text_of;
 use serde::{Deserialize, Serialize};
 
 use crate::pod::{Namespace, Record};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 use ring::digest::{Context, SHA256};
 use tokio::sync::watch;
 

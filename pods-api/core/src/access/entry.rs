@@ -12,7 +12,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use pods_api_base::wire::{TreeNode, Value, YamlEvents, decode_yaml_text, parse_yaml};
+use pods_api_wire::{TreeNode, Value, YamlEvents, decode_yaml_text, parse_yaml};
 use serde_saphyr::granit_parser::Event;
 
 use super::account::AccountName;

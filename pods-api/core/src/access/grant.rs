@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use crate::pod::{Namespace, Selector};
 

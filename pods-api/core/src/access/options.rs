@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use pods_api_base::wire::{Mask, split_unquoted};
+use pods_api_wire::{Mask, split_unquoted};
 
 use super::grant::{ClusterResource, Grant, Operation};
 use super::profile::{Profile, without_copies};

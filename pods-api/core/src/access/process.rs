@@ -132,7 +132,7 @@ mod tests {
     use std::process::{Child, Command, Stdio};
     use std::sync::Mutex;
 
-    use pods_api_base::testing::eventually;
+    use pods_api_process::testing::eventually;
     use pods_api_testnode::{Need, can_run};
 
     use super::super::NoProcesses;

@@ -6,8 +6,8 @@
 use std::str::FromStr;
 use std::sync::LazyLock;
 
-use pods_api_base::wire::Mask;
-use pods_api_base::wire::annotations::OBJECT_COPIES;
+use pods_api_wire::Mask;
+use pods_api_wire::annotations::OBJECT_COPIES;
 
 const CONTAINERS: &[&str] = &["spec.containers", "spec.initContainers", "spec.ephemeralContainers"];
 const CONTAINER_STATUSES: &[&str] =

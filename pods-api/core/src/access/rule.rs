@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use pods_api_base::wire::split_unquoted;
+use pods_api_wire::split_unquoted;
 
 use super::account::AccountName;
 use super::grant::{ClusterResource, Grant, Operation};
@@ -182,7 +182,7 @@ fn number(text: &str) -> Result<u32, String> {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::Mask;
+    use pods_api_wire::Mask;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use self::pace::Pace;
 pub use self::pace::{IdleCount, UnreadPart};

@@ -5,8 +5,8 @@ mod page_splitter;
 use std::collections::HashMap;
 use std::time::Duration;
 
+use crate::sizing::memory::{ListBudget, ListLimit};
 use bytes::Bytes;
-use pods_api_base::util::memory::{ListBudget, ListLimit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::page_splitter::PageSplitter;

@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::time::Duration;
 
-use pods_api_base::util::causes::{self, with_causes};
-use pods_api_base::util::memory::ListTooLarge;
+use crate::sizing::memory::ListTooLarge;
+use pods_api_process::causes::{self, with_causes};
 
 use super::response::{ApiStatus, MalformedResponse, ResourceVersion};
 use super::{IMPERSONATION_ADVICE, Identity};

@@ -1,7 +1,7 @@
 //! Splits the body of a watch into events. No I/O.
 
+use crate::apiserver::event_buffer::EventBuffer;
 use bytes::Bytes;
-use pods_api_base::util::event_buffer::EventBuffer;
 
 use super::response::{MalformedResponse, MediaType};
 
@@ -43,7 +43,7 @@ impl EventSplitter {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::util::event_buffer::MAX_EVENT_BYTES;
+    use crate::apiserver::event_buffer::MAX_EVENT_BYTES;
 
     use super::*;
 

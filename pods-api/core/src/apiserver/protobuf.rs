@@ -5,8 +5,8 @@
 //! A generated decoder would copy each pod and drop fields that it does not know.
 
 use bytes::Bytes;
-use pods_api_base::wire::DecodeError;
-use pods_api_base::wire::varint::{Fields, last_field, text_of};
+use pods_api_wire::DecodeError;
+use pods_api_wire::varint::{Fields, last_field, text_of};
 
 use super::response::{ApiStatus, ListPage, MalformedResponse, ResourceVersion};
 

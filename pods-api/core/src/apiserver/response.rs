@@ -5,10 +5,10 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ListMeta, ObjectMeta};
-use pods_api_base::wire::annotations::INITIAL_EVENTS_END;
-use pods_api_base::wire::number::META_RESOURCE_VERSION;
-use pods_api_base::wire::varint::text_of;
-use pods_api_base::wire::{DecodeError, FieldError, PodView, TextError};
+use pods_api_wire::annotations::INITIAL_EVENTS_END;
+use pods_api_wire::number::META_RESOURCE_VERSION;
+use pods_api_wire::varint::text_of;
+use pods_api_wire::{DecodeError, FieldError, PodView, TextError};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pods_api_base::util::dial::retry_delays;
+use pods_api_net::dial::retry_delays;
 
 use super::RestartReason;
 

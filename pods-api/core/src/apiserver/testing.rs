@@ -12,8 +12,8 @@ use axum::body::Body;
 use http::{HeaderValue, Request, Version, header};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use kube_client::Client;
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::FakeApiServer;
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 

@@ -14,8 +14,8 @@ use std::task::Waker;
 use std::time::Instant;
 
 use bytes::Bytes;
-use pods_api_base::net::http2::{Connection, ErrorCode, RequestHead, StreamId};
-use pods_api_base::net::transport::{ShortQueue, WorkBudget};
+use pods_api_net::http2::{Connection, ErrorCode, RequestHead, StreamId};
+use pods_api_net::transport::{ShortQueue, WorkBudget};
 use tonic::Code;
 
 use super::counters::{Api, Method};

@@ -9,9 +9,9 @@ use std::task::Waker;
 use std::time::Instant;
 
 use bytes::Bytes;
-use pods_api_base::net::http2::frame::MIN_MAX_FRAME_SIZE;
-use pods_api_base::net::http2::{self, ConnectionEvent, ErrorCode, RequestHead, StreamId};
-use pods_api_base::net::transport::{CallerId, Outgoing, Protocol, WorkBudget};
+use pods_api_net::http2::frame::MIN_MAX_FRAME_SIZE;
+use pods_api_net::http2::{self, ConnectionEvent, ErrorCode, RequestHead, StreamId};
+use pods_api_net::transport::{CallerId, Outgoing, Protocol, WorkBudget};
 use tonic::Code;
 
 use super::calls::Calls;

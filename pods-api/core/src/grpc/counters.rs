@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use pods_api_base::util::histogram::{DurationHistogram, RecordedDurations};
+use pods_api_process::histogram::{DurationHistogram, RecordedDurations};
 use tonic::Code;
 
 use super::status::GO_CODE_NAMES;

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::Instant;
 
-use pods_api_base::net::http2::StreamId;
+use pods_api_net::http2::StreamId;
 
 /// Below this number of entries, a search for stale ones costs more than it saves.
 const SWEEP_FROM: usize = 64;

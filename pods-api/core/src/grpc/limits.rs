@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use pods_api_base::net::http2::Http2Config;
+use pods_api_net::http2::Http2Config;
 
 use super::message::MAX_REQUEST_BYTES;
 
@@ -22,7 +22,7 @@ pub(super) const TOWER_CALL_BYTES: usize = 512 << 10;
 pub(super) const SMALL_CALL_BYTES: usize = 32 << 10;
 
 /// What handling an HTTP/2 event costs, in the unit of
-/// [`WorkBudget`](pods_api_base::net::transport::WorkBudget).
+/// [`WorkBudget`](pods_api_net::transport::WorkBudget).
 pub(super) const EVENT_COST: usize = 512;
 
 /// What each byte of a request's header section costs. Parsing field masks and selectors takes the most time,

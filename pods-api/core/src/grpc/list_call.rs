@@ -5,9 +5,9 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use pods_api_base::net::http2::{Connection, StreamId};
-use pods_api_base::net::transport::WorkBudget;
-use pods_api_base::wire::Mask;
+use pods_api_net::http2::{Connection, StreamId};
+use pods_api_net::transport::WorkBudget;
+use pods_api_wire::Mask;
 use tonic::Code;
 
 use super::counters::Api;

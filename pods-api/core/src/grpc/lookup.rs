@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use pods_api_base::net::transport::WorkBudget;
+use pods_api_net::transport::WorkBudget;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use pods_api_proto::podsapi::v1::{LookupRequest, LookupResponse, NamespacedName};
 use prost::Message as _;

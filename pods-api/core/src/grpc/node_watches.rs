@@ -3,8 +3,8 @@
 
 use std::task::Waker;
 
-use pods_api_base::net::http2::{Connection, StreamId};
-use pods_api_base::net::transport::WorkBudget;
+use pods_api_net::http2::{Connection, StreamId};
+use pods_api_net::transport::WorkBudget;
 use pods_api_proto::podsapi::v1::{self, WatchMetadataRequest};
 use prost::Message as _;
 

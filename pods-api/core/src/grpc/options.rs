@@ -1,6 +1,6 @@
 //! What clients choose with the metadata of a call: fields, pods, and how a watch starts and continues.
 
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::head::Metadata;
 use super::status::{Status, decode_bin};

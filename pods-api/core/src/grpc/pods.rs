@@ -1,9 +1,9 @@
 //! ListPods, GetPod and the start of WatchPods. The answers are bytes as stored: nothing is encoded here.
 
 use bytes::Bytes;
-use pods_api_base::net::transport::WorkBudget;
-use pods_api_base::wire::varint::Fields;
+use pods_api_net::transport::WorkBudget;
 use pods_api_proto::v1alpha1::WatchPodsRequest;
+use pods_api_wire::varint::Fields;
 use prost::Message as _;
 use tonic::Code;
 

@@ -1,7 +1,7 @@
 //! A request that the worker answers as soon as it is complete. Belongs to its connection.
 
 use bytes::Bytes;
-use pods_api_base::net::http2::RequestHead;
+use pods_api_net::http2::RequestHead;
 
 use super::counters::{Api, Method};
 use super::head::Metadata;

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use http::HeaderMap;
-use pods_api_base::net::http2::{Connection, FieldBlock, StreamId};
+use pods_api_net::http2::{Connection, FieldBlock, StreamId};
 use tonic::Code;
 
 use super::head::NotGrpc;

@@ -6,8 +6,8 @@ use std::task::Waker;
 use std::time::Instant;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
-use pods_api_base::net::http2::RequestHead;
-use pods_api_base::net::transport::{Accept, SocketRole};
+use pods_api_net::http2::RequestHead;
+use pods_api_net::transport::{Accept, SocketRole};
 use pods_api_proto::podsapi::v1::node_server::NodeServer;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;

@@ -1,6 +1,6 @@
 //! The open calls of a connection by stream.
 
-use pods_api_base::net::http2::StreamId;
+use pods_api_net::http2::StreamId;
 
 /// A map from streams to values, without a search. HTTP/2 gives each open stream a slot, and reuses the slots
 /// of closed streams, so the slot is the index. Most connections have one call at a time, and its value is

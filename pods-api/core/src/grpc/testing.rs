@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use pods_api_base::net::http2::ErrorCode;
-use pods_api_base::net::http2::hpack::Decoder;
-use pods_api_base::net::http2::testing::{
+use pods_api_net::http2::ErrorCode;
+use pods_api_net::http2::hpack::Decoder;
+use pods_api_net::http2::testing::{
     Collect, Frame, block, data, frames, handshake, headers, rst_stream, window_update,
 };
-use pods_api_base::net::transport::{Outgoing, Protocol as _, WorkBudget};
+use pods_api_net::transport::{Outgoing, Protocol as _, WorkBudget};
 
 use super::connection::GrpcConnection;
 use super::counters::RequestCounters;

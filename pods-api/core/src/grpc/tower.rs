@@ -15,7 +15,7 @@ use futures_util::stream::{self, StreamExt as _};
 use http::{HeaderMap, Request};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
-use pods_api_base::util::supervisor::isolated;
+use pods_api_process::supervisor::isolated;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Code;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use pods_api_base::net::http2::{self, StreamId};
-use pods_api_base::net::transport::WorkBudget;
+use pods_api_net::http2::{self, StreamId};
+use pods_api_net::transport::WorkBudget;
 use tonic::Code;
 
 use super::counters::Api;

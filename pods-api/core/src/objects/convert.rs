@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use pods_api_base::wire::number::META_NAME;
-use pods_api_base::wire::varint::text_of;
-use pods_api_base::wire::{OmittedFields, namespace, repair_text, without_managed_fields};
+use pods_api_wire::number::META_NAME;
+use pods_api_wire::varint::text_of;
+use pods_api_wire::{OmittedFields, namespace, repair_text, without_managed_fields};
 use serde::Deserialize;
 
 use super::cached::ObjectsByName;

@@ -9,9 +9,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::sizing::memory::ListLimit;
 use bytes::Bytes;
 use futures_util::future::maybe_done;
-use pods_api_base::util::memory::ListLimit;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 

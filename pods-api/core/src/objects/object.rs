@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pods_api_base::wire::{json_text, parse_rfc3339};
 use pods_api_proto::podsapi::v1::ObjectMetadata;
+use pods_api_wire::{json_text, parse_rfc3339};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};

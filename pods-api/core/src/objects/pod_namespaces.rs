@@ -31,7 +31,7 @@ use self::saved::VerdictFile;
 pub(crate) use self::verdicts::{Verdict, Verdicts};
 pub use self::writer::PodSources;
 pub(crate) use self::writer::VerdictWriter;
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use super::MAX_SAVE_PAUSE;
 use crate::pod::ArcCell;

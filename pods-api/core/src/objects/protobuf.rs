@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use pods_api_base::wire::number::META_RESOURCE_VERSION;
-use pods_api_base::wire::varint::text_of;
-use pods_api_base::wire::{PodView, namespace};
+use pods_api_wire::number::META_RESOURCE_VERSION;
+use pods_api_wire::varint::text_of;
+use pods_api_wire::{PodView, namespace};
 
 use super::object::ClusterObject;
 

@@ -10,9 +10,9 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::sizing::memory::ListBudget;
 use imbl::ordmap::DiffItem;
-use pods_api_base::util::memory::ListBudget;
-use pods_api_base::wire::JsonItems;
+use pods_api_wire::JsonItems;
 use serde::{Deserialize, Serialize};
 
 use super::cached::ObjectsByName;

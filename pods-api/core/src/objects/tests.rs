@@ -1,6 +1,6 @@
 //! The running cache on a paused clock, against the fake API server.
 
-use pods_api_base::util::memory::{MemoryLimit, RESERVED_BYTES};
+use crate::sizing::memory::{MemoryLimit, RESERVED_BYTES};
 use pods_api_fake_apiserver::{Cluster, Disruption, FakeApiServer, NODE, Refusal};
 use serde_json::json;
 use tempfile::TempDir;

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::chunk_pages::{PageCache, PageLayout, PagedPods};
 use super::id::UidPrefix;

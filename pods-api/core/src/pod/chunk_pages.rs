@@ -13,11 +13,11 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 
+use crate::sizing::cache_budget::CacheBudget;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use pods_api_base::net::pages::{MIN_SEALED_BYTES, concat_in_pages, seal};
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::wire::Mask;
+use pods_api_net::pages::{MIN_SEALED_BYTES, concat_in_pages, seal};
+use pods_api_wire::Mask;
 
 use super::idle::IdleCountdown;
 use super::record::Record;

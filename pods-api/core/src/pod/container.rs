@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use pods_api_base::wire::PodView;
+use pods_api_wire::PodView;
 use smallvec::SmallVec;
 
 use super::id::ContainerId;

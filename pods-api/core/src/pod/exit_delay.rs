@@ -6,8 +6,8 @@
 
 use std::time::SystemTime;
 
-use pods_api_base::util::histogram::DurationHistogram;
-use pods_api_base::wire::PodView;
+use pods_api_process::histogram::DurationHistogram;
+use pods_api_wire::PodView;
 
 use super::id::ContainerId;
 
@@ -50,7 +50,7 @@ impl NewExits {
 mod tests {
     use std::time::Duration;
 
-    use pods_api_base::wire::{encode_pod, parse_json};
+    use pods_api_wire::{encode_pod, parse_json};
     use serde_json::json;
 
     use super::*;

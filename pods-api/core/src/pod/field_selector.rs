@@ -6,8 +6,8 @@
 
 use std::cell::LazyCell;
 
-use pods_api_base::wire::varint::text_of;
-use pods_api_base::wire::{PodView, number};
+use pods_api_wire::varint::text_of;
+use pods_api_wire::{PodView, number};
 
 /// The maximum length of a selector, and the maximum number of requirements in it.
 const MAX_BYTES: usize = 8 * 1024;
@@ -217,7 +217,7 @@ fn unescape(value: &str) -> Result<Box<str>, FieldSelectorError> {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::{encode_pod, parse_json};
+    use pods_api_wire::{encode_pod, parse_json};
 
     use super::*;
     use crate::pod::testing::record_of;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use pods_api_base::wire::names::is_dns_label;
+use pods_api_wire::names::is_dns_label;
 
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident) => {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use pods_api_base::wire::decode;
+use pods_api_wire::decode;
 
 /// The label that makes a pod an agent.
 pub const VIEW_LABEL: &str = "pods-api/view";

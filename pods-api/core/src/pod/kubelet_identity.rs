@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use pods_api_base::wire::annotations::{CONFIG_HASH, CONFIG_SEEN};
-use pods_api_base::wire::decode;
-use pods_api_base::wire::splice::PodEdit;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pods_api_wire::annotations::{CONFIG_HASH, CONFIG_SEEN};
+use pods_api_wire::decode;
+use pods_api_wire::splice::PodEdit;
 
 use super::id::{Namespace, PodName, PodUid};
 use super::update::SourcePod;

@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
+use crate::sizing::cache_budget::CacheBudget;
 use bytes::{Bytes, BytesMut};
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::chunk::Chunk;
 use super::listed::ListedRecord;

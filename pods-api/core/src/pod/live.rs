@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use pods_api_base::wire::varint::{last_field, valid_fields, values_of};
-use pods_api_base::wire::{DecodeError, LAST_RFC3339_SECOND, PodEdit, PodView, number};
+use pods_api_wire::varint::{last_field, valid_fields, values_of};
+use pods_api_wire::{DecodeError, LAST_RFC3339_SECOND, PodEdit, PodView, number};
 
 use super::container::ContainerRef;
 use super::id::{ContainerId, PodUid};

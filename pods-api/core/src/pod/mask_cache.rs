@@ -6,10 +6,10 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use crate::sizing::cache_budget::CacheBudget;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::idle::IdleCountdown;
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use pods_api_base::wire::PodView;
+use pods_api_wire::PodView;
 
 use super::activity::ApiServerActivity;
 use super::id::PodUid;

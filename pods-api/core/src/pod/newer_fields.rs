@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use pods_api_base::util::lock;
-use pods_api_base::wire::for_each_future_field;
+use pods_api_process::lock;
 use pods_api_proto::markers::KUBERNETES_VERSION;
+use pods_api_wire::for_each_future_field;
 
 use super::change::PodChange;
 

@@ -27,8 +27,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pods_api_base::wire::{PodView, decode};
 use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_wire::{PodView, decode};
 use tokio::sync::watch;
 
 use super::id::PodUid;

@@ -26,7 +26,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use super::id::PodUid;
 use super::record::encode_buffer;

@@ -18,12 +18,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
-use pods_api_base::wire::splice::encode_identity;
-use pods_api_base::wire::varint::{
+use pods_api_wire::splice::encode_identity;
+use pods_api_wire::varint::{
     length_field_len, put_length_field, put_length_head, put_nested, put_varint_field, text_of, values_of,
     varint_len,
 };
-use pods_api_base::wire::{DecodeError, Mask, PodView, number};
+use pods_api_wire::{DecodeError, Mask, PodView, number};
 use smallvec::SmallVec;
 
 use super::byte_meter::ByteMeter;

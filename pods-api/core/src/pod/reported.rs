@@ -4,8 +4,8 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use pods_api_base::wire::varint::{last_field, text_of, valid_fields, values_of};
-use pods_api_base::wire::{PodEdit, container_statuses, number};
+use pods_api_wire::varint::{last_field, text_of, valid_fields, values_of};
+use pods_api_wire::{PodEdit, container_statuses, number};
 use smallvec::SmallVec;
 
 /// The types of the conditions that the kubelet sets. Other programs set conditions of other types, such as
@@ -199,7 +199,7 @@ fn conditions(status: &[u8]) -> impl Iterator<Item = Condition<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::{encode_pod, parse_json, pod_to_json};
+    use pods_api_wire::{encode_pod, parse_json, pod_to_json};
     use serde_json::{Value, json};
 
     use super::*;

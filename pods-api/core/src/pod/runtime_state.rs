@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use pods_api_base::wire::decode;
+use pods_api_wire::decode;
 
 use super::container::ContainerRef;
 use super::id::ContainerId;

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pods_api_base::net::pages::sealed_bytes;
-use pods_api_base::wire::varint::{text_of, values_of};
-use pods_api_base::wire::{DecodeError, Mask, PodView, canonical_pod_with, number};
+use pods_api_net::pages::sealed_bytes;
+use pods_api_wire::varint::{text_of, values_of};
+use pods_api_wire::{DecodeError, Mask, PodView, canonical_pod_with, number};
 
 use super::chunk::{self, Chunk};
 use super::chunk_pages::{PageLayout, PagedPods};
@@ -312,7 +312,7 @@ impl Iterator for SnapshotCursor {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::util::cache_budget::CacheBudget;
+    use crate::sizing::cache_budget::CacheBudget;
     use pods_api_proto::v1alpha1::ListPodsResponse;
 
     use super::*;
@@ -370,7 +370,7 @@ mod tests {
                 .next_in_pages(PageLayout::Added, &Mask::All, 0, spare_bytes)
                 .is_some()
         };
-        let _stalled = pods_api_base::net::pages::seal(&[vec![0; 300_000]]);
+        let _stalled = pods_api_net::pages::seal(&[vec![0; 300_000]]);
         assert_eq!([1 << 30, 1 << 30, 1 << 30, 0].map(has_pages), [false, false, true, false]);
     }
 

@@ -26,7 +26,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use pods_api_base::wire::PodView;
+use pods_api_wire::PodView;
 use smallvec::SmallVec;
 
 use super::id::{Namespace, PodName, PodUid};

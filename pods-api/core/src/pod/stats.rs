@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use pods_api_base::util::histogram::DurationHistogram;
+use pods_api_process::histogram::DurationHistogram;
 
 use super::change::ChangeKind;
 use super::newer_fields::NewerFields;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam::channel::{self, Receiver, Sender};
-use pods_api_base::util::supervisor::spawn_thread;
+use pods_api_process::supervisor::spawn_thread;
 use tokio::sync::watch;
 
 use super::activity::ApiServerActivity;
@@ -214,7 +214,7 @@ impl StoreThread {
 /// The store's thread. Applies what the queues bring and what is due, until it is stopped or the queue of
 /// updates has no sender.
 fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: &Receiver<()>) {
-    pods_api_base::util::scheduling::ask_for_short_slice();
+    pods_api_process::scheduling::ask_for_short_slice();
     let updates = &queues.updates;
     let mut probe_runs = queues.probe_runs.clone();
     let mut node_readings = queues.node_readings.clone();
@@ -250,7 +250,7 @@ fn run<S: EventSink>(mut writer: StoreWriter<S>, queues: &StoreQueues, stopped: 
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::testing::eventually;
+    use pods_api_process::testing::eventually;
 
     use super::*;
     use crate::pod::testing::PodSketch;

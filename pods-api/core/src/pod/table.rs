@@ -179,7 +179,7 @@ impl PodTable {
 mod tests {
     use std::collections::BTreeMap;
 
-    use pods_api_base::wire::Mask;
+    use pods_api_wire::Mask;
     use proptest::prelude::*;
 
     use super::super::chunk::{MAX_BYTES, MAX_PODS};

@@ -5,7 +5,7 @@ mod history;
 use bytes::Bytes;
 pub use history::StatusHistory;
 
-use pods_api_base::wire::varint::{put_length_field, put_varint_field};
+use pods_api_wire::varint::{put_length_field, put_varint_field};
 
 use super::id::PodUid;
 use super::update::SourcePod;
@@ -144,7 +144,7 @@ impl PodSketch {
         }
         if self.is_static {
             let mut entry = Vec::new();
-            put_length_field(&mut entry, 1, pods_api_base::wire::annotations::CONFIG_SOURCE.as_bytes());
+            put_length_field(&mut entry, 1, pods_api_wire::annotations::CONFIG_SOURCE.as_bytes());
             put_length_field(&mut entry, 2, b"file");
             put_length_field(&mut metadata, 12, &entry);
         }

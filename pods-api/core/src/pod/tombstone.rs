@@ -18,7 +18,7 @@ use super::record::Record;
 
 /// The maximum number of tombstones.
 pub const MAX_TOMBSTONES: usize = 4096;
-const _: () = assert!(MAX_TOMBSTONES >= 2 * pods_api_base::util::supported_node::PODS);
+const _: () = assert!(MAX_TOMBSTONES >= 2 * crate::sizing::supported_node::PODS);
 
 /// The most bytes that the records of all tombstones may hold.
 const MAX_BYTES: usize = 32 << 20;

@@ -5,9 +5,9 @@ use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use pods_api_base::util::lock;
-use pods_api_base::wire::number::{META_UID, POD_METADATA};
-use pods_api_base::wire::varint::{text_of, values_of};
+use pods_api_process::lock;
+use pods_api_wire::number::{META_UID, POD_METADATA};
+use pods_api_wire::varint::{text_of, values_of};
 
 /// How many pods are remembered. Further ones are only counted.
 const MAX_PODS: usize = 256;

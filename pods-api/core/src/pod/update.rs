@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pods_api_base::wire::{PodEdit, canonical_pod};
+use pods_api_wire::{PodEdit, canonical_pod};
 
 use super::cluster_identity::ClusterEpoch;
 use super::id::{Namespace, PodName, PodUid};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use jiff::Timestamp;
-use pods_api_base::wire::PodView;
+use pods_api_wire::PodView;
 use tokio::sync::watch;
 
 use super::activity::ApiServerActivity;

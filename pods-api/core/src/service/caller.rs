@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use pods_api_base::wire::number;
-use pods_api_base::wire::varint::last_field;
+use pods_api_wire::number;
+use pods_api_wire::varint::last_field;
 
 use super::denial::Denial;
 use crate::access::{Decision, Grant, Peer, PeerKey, Policy, Share, Undecided};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::lookup_key::LookupKey;
 use super::refusal::Refusal;

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use pods_api_base::wire::without_scheme;
+use pods_api_wire::without_scheme;
 
 use crate::pod::{CgroupId, Namespace, Pid, PodName};
 

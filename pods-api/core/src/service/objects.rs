@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use super::admission::Service;
 use super::caller::Caller;

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use crate::access::{CommonLimit, Resource, Share, Shares, Taken};
 use crate::objects::{ClusterObjects, ListedObject, ObjectKind};

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::task::Waker;
 
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::admission::Service;
 use super::caller::Caller;

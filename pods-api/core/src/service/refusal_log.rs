@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 use tracing::{info, warn};
 
 use crate::access::{AccountName, Peer, PeerKey};

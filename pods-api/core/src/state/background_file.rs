@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::lock;
+use pods_api_process::blocking::Blocking;
+use pods_api_process::lock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

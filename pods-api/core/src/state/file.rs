@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crc32fast::Hasher;
-use pods_api_base::wire::PodView;
+use pods_api_wire::PodView;
 
 use super::boot::BootRecord;
 use super::directory::{LoadError, try_open_file};
@@ -256,7 +256,7 @@ mod tests {
         let (directory, node) = saved(&[]);
         fs::write(directory.path().join(FILE), file).unwrap();
         let status =
-            |saved: SavedPods| pods_api_base::wire::decode_pod(&saved.pods[0].pod).unwrap().status.unwrap();
+            |saved: SavedPods| pods_api_wire::decode_pod(&saved.pods[0].pod).unwrap().status.unwrap();
         let file = File::open(directory.path().join(FILE)).unwrap();
         let wrong = status(SavedPods::read(file, &node, &PodPool::default()).unwrap().0);
         assert_eq!((wrong.phase(), &*condition(&wrong, "Ready")), ("Failed", "False PodFailed"));

@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use pods_api_base::util::file_version::FileVersion;
+use pods_api_process::file_version::FileVersion;
 
 use super::directory::replace_file;
 use super::journal::{JournalBlock, JournalWriter, SavedFileId};

@@ -6,7 +6,7 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use pods_api_base::wire::names::is_dns_subdomain;
+use pods_api_wire::names::is_dns_subdomain;
 
 use super::directory::{load_file, replace_file};
 use crate::pod::NodeName;

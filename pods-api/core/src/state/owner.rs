@@ -77,7 +77,7 @@ impl SecretsOwner {
     /// The directory that keeps the secrets of this owner while the node has another name.
     fn former(&self, directory: &Path) -> PathBuf {
         let name = match self.node.as_deref().or(self.host.as_deref()) {
-            Some(name) if pods_api_base::wire::names::is_dns_subdomain(name) => name,
+            Some(name) if pods_api_wire::names::is_dns_subdomain(name) => name,
             _ => "unnamed",
         };
         directory.join(FORMER).join(name)

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::lock;
+use pods_api_process::blocking::Blocking;
+use pods_api_process::lock;
 use tracing::warn;
 
 use super::directory::write_and_rename;

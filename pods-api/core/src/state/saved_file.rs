@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use pods_api_base::util::blocking::Blocking;
+use pods_api_process::blocking::Blocking;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;

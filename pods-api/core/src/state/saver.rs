@@ -10,8 +10,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam::channel::{self, Receiver, Sender};
-use pods_api_base::util::durations::format_age;
-use pods_api_base::util::supervisor::spawn_thread;
+use pods_api_process::durations::format_age;
+use pods_api_process::supervisor::spawn_thread;
 use tokio::sync::oneshot;
 
 use super::boot::BootRecord;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crossbeam::channel::{self, Receiver, Sender};
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use crate::pod::{EventSink, PodChange, PodUid, Record, Snapshot};
 

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Instant;
 
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 /// Whether this process may write. Each write holds it for reading, so [`stop_writing`] waits for those that
 /// have begun.

@@ -14,7 +14,7 @@ use std::thread::Thread;
 use pods_api_proto::podsapi::v1::ContainerEvent;
 
 pub(crate) use self::watcher::{ContainerFields, ContainerWatcher};
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use super::info::WatcherId;
 use super::log::{Log, LogReader};

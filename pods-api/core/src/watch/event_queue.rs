@@ -8,9 +8,9 @@ use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use pods_api_base::net::transport::WorkBudget;
-use pods_api_base::util::lock;
-use pods_api_base::wire::Mask;
+use pods_api_net::transport::WorkBudget;
+use pods_api_process::lock;
+use pods_api_wire::Mask;
 
 use super::hub::HubState;
 use super::{

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::view::Contract;
 use crate::access::Peer;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use pods_api_base::net::http2::SharedFrame;
-use pods_api_base::wire::varint::{
+use pods_api_net::http2::SharedFrame;
+use pods_api_proto::v1alpha1::EventType;
+use pods_api_wire::varint::{
     length_field_len, put_length_field, put_length_head, put_varint_field, varint_len,
 };
-use pods_api_proto::v1alpha1::EventType;
 
 use super::view::Contract;
 use crate::pod::{Record, Revision, put_message_prefix};

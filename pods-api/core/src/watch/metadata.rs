@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout_at};
 use self::told_pods::ToldPods;
 pub use self::wanted::WantedKind;
 pub(crate) use self::watcher::{MetadataRequest, MetadataWatcher};
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use super::log::{Log, LogReader};
 use super::wakers::Wakers;

@@ -8,7 +8,7 @@
 
 use std::sync::{Arc, Weak};
 
-use pods_api_base::util::cache_budget::{CacheBudget, CacheRoom};
+use crate::sizing::cache_budget::{CacheBudget, CacheRoom};
 
 use super::entry::LogEntry;
 use super::message::EventMessage;

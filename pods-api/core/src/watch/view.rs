@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use pods_api_base::wire::Mask;
-use pods_api_base::wire::splice::mark_deleted;
 use pods_api_proto::v1alpha1::EventType;
+use pods_api_wire::Mask;
+use pods_api_wire::splice::mark_deleted;
 
 use super::message::EventMessage;
 use crate::pod::{ChangeKind, PodChange, Record, Revision};

@@ -10,11 +10,11 @@ use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderMap, Request, Response, StatusCode, header};
-use pods_api_base::wire::Mask;
 use pods_api_core::access::{IdleCount, Resource};
 use pods_api_core::pod::{FieldSelector, Selector};
 use pods_api_core::service::{Caller, ListedGrants, PodReader, Refusal, Selection, Service};
 use pods_api_core::watch::WatchKind;
+use pods_api_wire::Mask;
 use serde_json::Value;
 use tokio::time::Instant;
 

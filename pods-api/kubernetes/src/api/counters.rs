@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use pods_api_base::util::histogram::{DurationHistogram, RecordedDurations};
-use pods_api_base::util::lock;
 use pods_api_core::service::CallKind;
+use pods_api_process::histogram::{DurationHistogram, RecordedDurations};
+use pods_api_process::lock;
 use tokio::time::Instant;
 
 /// A kind of request. Its text is the value of the label `request`.

@@ -3,12 +3,12 @@
 use std::borrow::Borrow;
 
 use bytes::Bytes;
-use pods_api_base::wire::annotations::INITIAL_EVENTS_END;
-use pods_api_base::wire::{Mask, decode};
 use pods_api_core::columns::{COLUMNS, PodRow, Shown, creation_time};
 use pods_api_core::pod::{NodeUid, Now, Revision};
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::Time;
+use pods_api_wire::annotations::INITIAL_EVENTS_END;
+use pods_api_wire::{Mask, decode};
 use serde_json::{Value, json};
 
 use super::form::Form;
@@ -263,9 +263,9 @@ fn column_definitions() -> Value {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::PodEdit;
     use pods_api_core::pod::testing::{PodSketch, record_of};
     use pods_api_proto::k8s::io::api::core::v1::PodStatus;
+    use pods_api_wire::PodEdit;
     use prost::Message as _;
 
     use super::*;

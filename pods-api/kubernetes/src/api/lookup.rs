@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use axum::body::Body;
 use http::Response;
-use pods_api_base::util::lock;
-use pods_api_base::wire::Mask;
 use pods_api_core::pod::{ContainerId, Record};
 use pods_api_core::service::{Caller, FoundPod, Lookups, PodReader, Refusal, VisibleFields};
+use pods_api_process::lock;
+use pods_api_wire::Mask;
 use serde::Serialize;
 
 use super::answer::{KubernetesApi, RETRY_SOON, json_response};

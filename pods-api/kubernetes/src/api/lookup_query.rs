@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use axum::extract::Query;
 use http::Uri;
-use pods_api_base::util::durations::parse_duration;
 use pods_api_core::service::{LookupKey, MAX_LOOKUP_WAIT};
+use pods_api_process::durations::parse_duration;
 
 use super::status::KubernetesStatus;
 

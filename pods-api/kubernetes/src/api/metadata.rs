@@ -1,12 +1,12 @@
 //! The metadata of a pod as clients of the Kubernetes API get it. JSON and protobuf are both made from this.
 
 use bytes::Bytes;
-use pods_api_base::wire::annotations::{CONFIG_HASH, CONFIG_MIRROR, CONFIG_SEEN, CONFIG_SOURCE};
-use pods_api_base::wire::varint::{text_of, valid_fields};
-use pods_api_base::wire::{Mask, PodEdit, PodView, decode, format_rfc3339, number};
 use pods_api_core::columns::creation_time;
 use pods_api_core::pod::{NodeUid, Record, Revision};
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use pods_api_wire::annotations::{CONFIG_HASH, CONFIG_MIRROR, CONFIG_SEEN, CONFIG_SOURCE};
+use pods_api_wire::varint::{text_of, valid_fields};
+use pods_api_wire::{Mask, PodEdit, PodView, decode, format_rfc3339, number};
 use prost::Message as _;
 
 use super::pod_json::Dialect;

@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use pods_api_base::util::lock;
 use pods_api_core::pod::{ChangeKind, ClusterFacts, Namespace, NodeUid, PodUid, Record, Revision};
 use pods_api_core::state::saved_file::SavedFile;
+use pods_api_process::lock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch::Receiver;
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use pods_api_base::wire::Mask;
 use pods_api_core::access::{Peer, Taken};
 use pods_api_core::pod::{Revision, Selector};
 use pods_api_core::watch::{Hub, ListEntry, ListedWatch, WatchKind, WatcherId, WatcherInfo};
+use pods_api_wire::Mask;
 
 use super::counters::{KubernetesRequestCounters, RequestKind};
 use super::timeline::PodTimeline;

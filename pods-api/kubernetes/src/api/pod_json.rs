@@ -10,10 +10,10 @@
 //! ```
 
 use bytes::Bytes;
-use pods_api_base::wire::{
+use pods_api_core::pod::{CachedAnswer, NodeUid, Record, Revision};
+use pods_api_wire::{
     Mask, OmittedFields, number, put_pod_member, put_pod_members_after, without_invalid_times,
 };
-use pods_api_core::pod::{CachedAnswer, NodeUid, Record, Revision};
 
 use super::metadata::served_metadata;
 
@@ -114,10 +114,10 @@ impl CachedAnswer for PodJson {
 mod tests {
     use std::sync::Arc;
 
-    use pods_api_base::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
-    use pods_api_base::wire::{encode_pod, parse_json};
     use pods_api_core::pod::SourcePod;
     use pods_api_core::pod::testing::{PodSketch, record_of};
+    use pods_api_wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
+    use pods_api_wire::{encode_pod, parse_json};
     use serde_json::{Value, json};
 
     use super::*;

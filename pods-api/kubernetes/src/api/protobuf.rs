@@ -4,9 +4,9 @@
 //! a watch is its length, and then a `WatchEvent` that contains such an object.
 
 use bytes::Bytes;
-use pods_api_base::wire::varint::{length_field_len, put_length_field, put_length_head, put_varint_field};
-use pods_api_base::wire::{Mask, encode_pod, parse_json};
 use pods_api_core::pod::Revision;
+use pods_api_wire::varint::{length_field_len, put_length_field, put_length_head, put_varint_field};
+use pods_api_wire::{Mask, encode_pod, parse_json};
 
 use super::served_pod::ServedPod;
 use super::status::KubernetesStatus;

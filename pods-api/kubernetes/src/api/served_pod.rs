@@ -3,9 +3,9 @@
 use std::sync::{Arc, Once};
 
 use bytes::Bytes;
-use pods_api_base::wire::varint::valid_fields;
-use pods_api_base::wire::{Mask, OmittedFields, number};
 use pods_api_core::pod::{MaskCache, NodeUid, Record, Revision};
+use pods_api_wire::varint::valid_fields;
+use pods_api_wire::{Mask, OmittedFields, number};
 
 use super::metadata::served_metadata;
 use super::pod_json::{Dialect, PodJson};

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use pods_api_base::net::transport::{BindError, Listener, Rebound};
-use pods_api_base::util::lock;
-use pods_api_base::util::supervisor::{isolated, spawn_thread, supervised};
 use pods_api_core::service::Service;
+use pods_api_net::transport::{BindError, Listener, Rebound};
+use pods_api_process::lock;
+use pods_api_process::supervisor::{isolated, spawn_thread, supervised};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -87,7 +87,7 @@ impl KubernetesServer {
 
         let handle = runtime.handle().clone();
         let thread = spawn_thread("http", move || {
-            pods_api_base::util::scheduling::ask_for_short_slice();
+            pods_api_process::scheduling::ask_for_short_slice();
             runtime.block_on(run(&api, addresses, sockets, guard));
             // Outside a server, blocking calls run on threads of this runtime, and can hang.
             runtime.shutdown_background();

@@ -251,11 +251,11 @@ impl PodWatch {
 mod tests {
     use std::time::Duration;
 
-    use pods_api_base::wire::Mask;
     use pods_api_core::access::{Peer, PeerKey, RateConfig, Resource, ResourceLimits, Shares};
     use pods_api_core::pod::{ArcCell, ByteMeter};
     use pods_api_core::service::OpenLists;
     use pods_api_core::watch::Hub;
+    use pods_api_wire::Mask;
     use serde_json::Value;
     use tokio::time::Instant;
 

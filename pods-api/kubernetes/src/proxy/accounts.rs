@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use http::HeaderValue;
-use pods_api_base::wire::number;
-use pods_api_base::wire::varint::text_of;
 use pods_api_core::objects::ObjectKind;
 use pods_api_core::pod::{NodeName, PodUid, Record, Snapshot};
 use pods_api_core::state::saved_file::{SavedFile, shared_values};
+use pods_api_wire::number;
+use pods_api_wire::varint::text_of;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

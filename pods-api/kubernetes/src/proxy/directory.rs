@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pods_api_base::util::blocking::Blocking;
 use pods_api_core::apiserver::HealthMonitor;
 use pods_api_core::state::unless_replaced;
+use pods_api_process::blocking::Blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::file_names::FileNames;

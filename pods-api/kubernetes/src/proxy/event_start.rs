@@ -3,8 +3,8 @@
 //! A forwarded event can have a megabyte, and its client can read it slowly. So the proxy does not keep the
 //! whole event.
 
-use pods_api_base::wire::number::{META_RESOURCE_VERSION, POD_METADATA};
 use pods_api_core::apiserver::{MediaType, ResourceVersion};
+use pods_api_wire::number::{META_RESOURCE_VERSION, POD_METADATA};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 /// The resource version of a pod ends within this many bytes. Only its kind, names, namespace and UID precede
@@ -73,8 +73,8 @@ fn find_field<'a>(mut message: &'a [u8], path: &[u32]) -> Option<(&'a [u8], usiz
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::varint::put_length_field;
-    use pods_api_base::wire::{encode_pod, parse_json};
+    use pods_api_wire::varint::put_length_field;
+    use pods_api_wire::{encode_pod, parse_json};
 
     use super::*;
     use crate::api::form::Form;

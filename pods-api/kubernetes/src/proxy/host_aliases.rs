@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
-use pods_api_base::util::tls::provider;
 use pods_api_core::pod::injection::Injection;
 use pods_api_core::pod::{PodStore, Snapshot};
+use pods_api_net::tls::provider;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use tokio::net::TcpStream;

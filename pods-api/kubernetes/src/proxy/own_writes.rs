@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use pods_api_base::wire::varint::{put_length_field, values_of};
-use pods_api_base::wire::{number, pod_to_json};
 use pods_api_core::pod::{KUBELET_CONDITIONS, Revision};
+use pods_api_wire::varint::{put_length_field, values_of};
+use pods_api_wire::{number, pod_to_json};
 use serde_json::Value;
 use tokio::time::Instant;
 

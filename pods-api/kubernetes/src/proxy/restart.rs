@@ -4,9 +4,9 @@
 //! them has sent a request. The agent is taken to be the *default container*, as in kubectl: that of the
 //! annotation, or else the first one.
 
-use pods_api_base::wire::{decode, without_scheme};
 use pods_api_core::pod::Record;
 use pods_api_proto::k8s::io::api::core::v1::{ContainerStatus, Pod};
+use pods_api_wire::{decode, without_scheme};
 use serde::{Deserialize, Serialize};
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";

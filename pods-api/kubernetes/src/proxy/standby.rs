@@ -8,7 +8,6 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_core::access::{NoProcesses, Policy, Shares};
 use pods_api_core::apiserver::{ApiServerError, Requests, encode};
 use pods_api_core::pod::{
@@ -17,6 +16,7 @@ use pods_api_core::pod::{
 };
 use pods_api_core::service::{OpenLists, RefusalLog, Service};
 use pods_api_core::watch::Hub;
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};

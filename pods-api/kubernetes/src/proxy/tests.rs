@@ -12,7 +12,6 @@ use std::time::{Duration, SystemTime};
 use axum::body::{Body, BodyDataStream};
 use futures_util::StreamExt as _;
 use http::{Request, Response, StatusCode};
-use pods_api_base::util::memory::ListLimit;
 use pods_api_core::access::{NoProcesses, Peer, Policy, RateConfig, ResourceLimits, Shares};
 use pods_api_core::apiserver::connector::AnonymousConnector;
 use pods_api_core::apiserver::testing::{SECOND, client, connect_with, connector, encoded, fake_api_server};
@@ -21,6 +20,7 @@ use pods_api_core::pod::{
     Update,
 };
 use pods_api_core::service::{OpenLists, RefusalLog, Service};
+use pods_api_core::sizing::memory::ListLimit;
 use pods_api_core::watch::Hub;
 use pods_api_fake_apiserver::{FakeApiServer, NODE, TARGET_HEADER};
 use serde_json::{Value, json};

@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub(super) use http1::{DedicatedConnection, SmallWindow};
 pub(super) use pool::{AgentPool, LogPool};
 
-use pods_api_base::util::causes::with_causes;
+use pods_api_process::causes::with_causes;
 
 /// Why a request has no response.
 #[derive(Debug, Clone, thiserror::Error)]

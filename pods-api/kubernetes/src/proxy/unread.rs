@@ -7,8 +7,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pods_api_base::util::lock;
 use pods_api_core::access::{Exhausted, Resource, Share, Taken};
+use pods_api_process::lock;
 use tokio::time::sleep;
 
 use super::transport::Backlog;

@@ -1,12 +1,12 @@
 //! Converts a pod of the API server to the form in which the kubelet serves it. No I/O.
 
 use bytes::Bytes;
-use pods_api_base::wire::annotations::{CONFIG_MIRROR, CONFIG_SOURCE};
-use pods_api_base::wire::number::META_RESOURCE_VERSION;
-use pods_api_base::wire::varint::text_of;
-use pods_api_base::wire::{PodEdit, PodView};
 use pods_api_core::apiserver::{Collection, MalformedResponse, Object, Resource, ResourceVersion};
 use pods_api_core::pod::{Namespace, PodName, PodUid, Snapshot, SourcePod, has_kubelet_status};
+use pods_api_wire::annotations::{CONFIG_MIRROR, CONFIG_SOURCE};
+use pods_api_wire::number::META_RESOURCE_VERSION;
+use pods_api_wire::varint::text_of;
+use pods_api_wire::{PodEdit, PodView};
 
 use super::config::ApiServerConfig;
 use super::response::{PodIdentity, as_protobuf};
@@ -158,7 +158,7 @@ fn served_form(pod: &[u8], static_uid: Option<&PodUid>) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::{encode_pod, parse_json, pod_to_json};
+    use pods_api_wire::{encode_pod, parse_json, pod_to_json};
     use serde_json::json;
 
     use super::*;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use pods_api_base::util::memory::ListLimit;
 use pods_api_core::apiserver::Identity;
 use pods_api_core::pod::{ArcCell, ClusterFacts, NodeName, PodPool, Snapshot, Undecodable};
+use pods_api_core::sizing::memory::ListLimit;
 use pods_api_core::state::SavedPods;
 use tokio::sync::watch;
 

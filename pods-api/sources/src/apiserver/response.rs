@@ -4,12 +4,12 @@
 //! know.
 
 use bytes::Bytes;
-use pods_api_base::wire::number::{META_NAME, META_NAMESPACE, META_UID};
-use pods_api_base::wire::varint::text_of;
-use pods_api_base::wire::{
+use pods_api_core::apiserver::{self, MalformedResponse, MediaType, ResourceVersion};
+use pods_api_wire::number::{META_NAME, META_NAMESPACE, META_UID};
+use pods_api_wire::varint::text_of;
+use pods_api_wire::{
     OmittedFields, PodView, encode_pod, parse_json, remove_invalid_times, repair_text, without_managed_fields,
 };
-use pods_api_core::apiserver::{self, MalformedResponse, MediaType, ResourceVersion};
 use serde::Deserialize;
 
 use super::PodEvent;

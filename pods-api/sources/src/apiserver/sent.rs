@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 
 use imbl::OrdSet;
-use pods_api_base::wire::PodView;
 use pods_api_core::pod::{Namespace, PodUid, SourceId, SourcePod, Update, has_kubelet_status};
+use pods_api_wire::PodView;
 
 use super::api_pod::{ApiObject, ApiPod};
 

@@ -2,8 +2,8 @@
 
 use std::time::{Instant, SystemTime};
 
-use pods_api_base::util::durations::{describe_next_attempt, format_age};
 use pods_api_core::apiserver::{Identity, RestartReason};
+use pods_api_process::durations::{describe_next_attempt, format_age};
 
 /// The first minor version of Kubernetes that has constrained impersonation by default.
 const FIRST_WITH_IMPERSONATION: u32 = 36;

@@ -211,7 +211,7 @@ fn task_delete(task: TaskDelete) -> Option<RuntimeEvent> {
 
 /// Returns the container's ID, which is field 1 of every event.
 fn container_id(bytes: &[u8]) -> Option<ContainerId> {
-    let fields = pods_api_base::wire::varint::Fields::new(bytes).filter_map(Result::ok);
+    let fields = pods_api_wire::varint::Fields::new(bytes).filter_map(Result::ok);
     let id = fields.filter(|field| field.number == 1).last()?.bytes()?;
     std::str::from_utf8(id).ok().filter(|id| !id.is_empty()).map(ContainerId::from)
 }
@@ -270,7 +270,7 @@ mod tests {
             assert_eq!(event, Some(RuntimeEvent::Started("c".into())), "{name}");
         }
         let mut removed = Vec::new();
-        pods_api_base::wire::varint::put_length_field(&mut removed, 1, b"c");
+        pods_api_wire::varint::put_length_field(&mut removed, 1, b"c");
         let event =
             containerd_event(envelope("k8s.io", "containerd.events.ContainerDelete", removed.clone()));
         assert_eq!(event, Some(RuntimeEvent::Removed("c".into())));

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use pods_api_base::wire::number::{META_UID, POD_METADATA};
-use pods_api_base::wire::varint::{text_of, values_of};
 use pods_api_core::pod::status::StatusDecision;
 use pods_api_core::pod::{DecisionSink, RuntimeHint};
+use pods_api_wire::number::{META_UID, POD_METADATA};
+use pods_api_wire::varint::{text_of, values_of};
 use tokio::sync::mpsc;
 
 use super::report::RuntimeStatus;

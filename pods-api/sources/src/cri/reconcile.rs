@@ -11,10 +11,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::scheduling::ask_for_short_slice;
 use pods_api_core::pod::status::RuntimeFacts;
 use pods_api_core::pod::{PodUid, RuntimeHint, RuntimeLink, SourceId, Update};
+use pods_api_process::causes::with_causes;
+use pods_api_process::scheduling::ask_for_short_slice;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
 

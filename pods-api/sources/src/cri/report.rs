@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::durations::{describe_next_attempt, format_age};
-use pods_api_base::util::lock;
 use pods_api_core::pod::Undecodable;
 use pods_api_core::pod::{PodUid, Snapshot};
+use pods_api_process::causes::with_causes;
+use pods_api_process::durations::{describe_next_attempt, format_age};
+use pods_api_process::lock;
 
 use super::choice::RuntimeUse;
 use super::client::{CriError, Listing, RuntimeVersion};

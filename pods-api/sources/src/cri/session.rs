@@ -6,9 +6,9 @@
 
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::dial;
 use pods_api_core::pod::status::RuntimePod;
 use pods_api_core::pod::{ContainerId, Pid, PodUid};
+use pods_api_net::dial;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -107,7 +107,7 @@ impl RuntimeSession {
 
     /// Starts a call. If it panics, the reconciler connects again.
     fn spawn(&mut self, call: impl Future<Output = TaskResult> + Send + 'static) {
-        self.tasks.spawn(pods_api_base::util::supervisor::isolated(call));
+        self.tasks.spawn(pods_api_process::supervisor::isolated(call));
     }
 
     /// When the next list or the next attempt to subscribe is due.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pods_api_base::util::lifecycle::AsyncThread;
 use pods_api_core::pod::{ArcCell, Snapshot, Update, WatchExits};
+use pods_api_process::lifecycle::AsyncThread;
 
 use super::hints::RuntimeHints;
 use super::reconcile::Reconciler;

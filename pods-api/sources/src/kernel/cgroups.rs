@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
-use pods_api_base::util::supported_node;
 use pods_api_core::cgroup::path::{CgroupRoot, PodPath, UidText};
 use pods_api_core::pod::{CgroupId, ContainerId};
+use pods_api_core::sizing::supported_node;
 
 /// The maximum number of cgroups that the runtime created for pods and containers. Above the limit, new ones
 /// are ignored.

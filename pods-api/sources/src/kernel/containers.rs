@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use pods_api_base::util::supervisor::spawn_thread;
 use pods_api_core::cgroup::first_process::FirstProcess;
 use pods_api_core::pod::{PodStore, PodUid, Snapshot};
 use pods_api_core::watch::ContainerHub;
+use pods_api_process::supervisor::spawn_thread;
 
 use self::tracker::{ContainerFacts, ContainerTracker};
 use super::cgroups::PodCgroup;

@@ -14,9 +14,9 @@ use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use pods_api_base::util::supported_node;
 use pods_api_core::cgroup::path::{CgroupRoot, PodPath, leads_to_pods};
 use pods_api_core::pod::CgroupId;
+use pods_api_core::sizing::supported_node;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 

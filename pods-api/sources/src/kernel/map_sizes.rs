@@ -1,7 +1,7 @@
 //! Sizes the maps of processes for the machine, so that a small node does not pay for the largest one.
 
-use pods_api_base::util::supported_node;
 use pods_api_common::{ENDED_KEEP_NANOS, ENDED_SLOTS};
+use pods_api_core::sizing::supported_node;
 
 /// The entries that each step adds. A machine with up to 32 CPUs has no more PIDs by default
 /// (`kernel.pid_max`).

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use aya::maps::{MapData, PerCpuArray};
-use pods_api_base::util::lock;
 use pods_api_common::{Counters, EventKind};
+use pods_api_process::lock;
 
 use super::pins::Pins;
 use super::skips::{Repair, Skips};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use aya::maps::{HashMap, MapData};
-use pods_api_base::util::supported_node;
 use pods_api_common::{MAP_ENTRIES, ProcessEntry, TrackedCgroup};
 use pods_api_core::pod::Pid;
+use pods_api_core::sizing::supported_node;
 
 use super::status::EbpfStatus;
 

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::scheduling::{ask_for_short_slice, avoid_preempting_programs, can_preempt_programs};
-use pods_api_base::util::supervisor::spawn_thread;
 use pods_api_common::CgroupCount;
 use pods_api_core::cgroup::path::{CgroupRoot, PodPath};
 use pods_api_core::pod::{PodStore, RuntimeHint, Snapshot};
+use pods_api_process::scheduling::{ask_for_short_slice, avoid_preempting_programs, can_preempt_programs};
+use pods_api_process::supervisor::spawn_thread;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::event::{CgroupMap, Feed, KernelEvent};

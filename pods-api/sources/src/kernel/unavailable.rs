@@ -5,7 +5,7 @@
 
 use std::io;
 
-use pods_api_base::util::causes;
+use pods_api_process::causes;
 use rustix::process::{Resource, Rlimit};
 use rustix::thread::{CapabilitySet, capabilities};
 

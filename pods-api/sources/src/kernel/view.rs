@@ -9,10 +9,11 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Instant;
 
-use pods_api_base::util::durations::format_age;
-use pods_api_base::util::{lock, supported_node};
 use pods_api_common::CgroupCount;
 use pods_api_core::pod::{ArcCell, ArcCellGuard, CgroupId, ContainerId, Pid, WatchExits};
+use pods_api_core::sizing::supported_node;
+use pods_api_process::durations::format_age;
+use pods_api_process::lock;
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::cgroups::PodCgroups;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pods_api_base::util::memory::ListLimit;
 use pods_api_core::pod::{ApiServerActivity, ArcCell, PodPool, Snapshot, Undecodable};
+use pods_api_core::sizing::memory::ListLimit;
 
 /// The socket of the kubelet, and the timeouts.
 #[derive(Debug, Clone)]

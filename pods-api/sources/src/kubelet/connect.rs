@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use pods_api_base::util::dial;
-use pods_api_base::util::file_version::FileVersion;
+use pods_api_net::dial;
+use pods_api_process::file_version::FileVersion;
 use pods_api_proto::podsapi::v1::WhoAmIRequest;
 use pods_api_proto::podsapi::v1::node_client::NodeClient;
 use tokio::net::UnixStream;

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use pods_api_base::util::memory::ListTooLarge;
+use pods_api_core::sizing::memory::ListTooLarge;
 use tonic::{Code, Status};
 
 /// Why a connection failed or ended.

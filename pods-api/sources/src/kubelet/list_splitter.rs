@@ -3,7 +3,7 @@
 //! The answer is one gRPC message with all pods. The generated client would keep it in memory as a whole.
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use pods_api_base::wire::varint::Fields;
+use pods_api_wire::varint::Fields;
 
 use super::error::UpstreamError;
 
@@ -84,9 +84,9 @@ impl ListSplitter {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::varint::{put_length_field, put_varint_field};
     use pods_api_core::pod::put_message_prefix;
     use pods_api_proto::v1alpha1::ListPodsResponse;
+    use pods_api_wire::varint::{put_length_field, put_varint_field};
     use prost::Message as _;
 
     use super::*;

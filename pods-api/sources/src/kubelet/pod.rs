@@ -1,9 +1,9 @@
 //! Converts a pod of the kubelet to the form in which it is served. No I/O.
 
 use bytes::Bytes;
-use pods_api_base::wire::annotations::CONFIG_SEEN;
-use pods_api_base::wire::{DecodeError, PodEdit, PodView};
 use pods_api_core::pod::{Namespace, PodName, PodUid, Snapshot, SourcePod};
+use pods_api_wire::annotations::CONFIG_SEEN;
+use pods_api_wire::{DecodeError, PodEdit, PodView};
 
 use super::config::UpstreamConfig;
 use crate::kubelet_annotations;

@@ -4,8 +4,8 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use pods_api_base::util::supported_node;
 use pods_api_core::pod::{PodUid, SourceId, SourcePod, Update};
+use pods_api_core::sizing::supported_node;
 
 use super::pod::KubeletPod;
 

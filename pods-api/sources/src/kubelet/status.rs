@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::durations::{describe_next_attempt, format_age};
+use pods_api_process::durations::{describe_next_attempt, format_age};
 
 /// A socket that fails for this long is a kubelet's. The server replaces that of a killed pods-api at once,
 /// and that of a stopped kubelet after a minute.

@@ -7,9 +7,9 @@ mod pods;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::memory::{ListLimit, MIB, MemoryLimit};
-use pods_api_base::wire::pod_to_json;
 use pods_api_core::pod::ApiServerActivity;
+use pods_api_core::sizing::memory::{ListLimit, MIB, MemoryLimit};
+use pods_api_wire::pod_to_json;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, TE};
 use http_body_util::{BodyExt as _, Full};
-use pods_api_base::util::memory::{ListBudget, ListTooLarge};
 use pods_api_core::pod::PodUid;
+use pods_api_core::sizing::memory::{ListBudget, ListTooLarge};
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{EventType, GetPodRequest, WatchPodsEvent, WatchPodsRequest};
 use tokio::time::{Instant, timeout_at};
@@ -163,8 +163,8 @@ mod tests {
     use http::{HeaderMap, HeaderValue};
     use http_body::Frame;
     use http_body_util::StreamBody;
-    use pods_api_base::wire::Mask;
     use pods_api_core::pod::testing::{PodSketch, snapshot_of};
+    use pods_api_wire::Mask;
 
     use super::*;
 

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use pods_api_base::util::dial::retry_delays;
-use pods_api_base::util::file_version::FileVersion;
-use pods_api_base::wire::PodView;
 use pods_api_core::pod::{ArcCell, PodUid, SourceId, Update};
+use pods_api_net::dial::retry_delays;
+use pods_api_process::file_version::FileVersion;
 use pods_api_proto::v1alpha1::{EventType, WatchPodsEvent};
+use pods_api_wire::PodView;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tonic::Code;

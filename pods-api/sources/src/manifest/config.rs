@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use pods_api_base::util::defaults::{DEFAULT_RESCAN, DEFAULT_RETENTION};
+use pods_api_core::defaults::{DEFAULT_RESCAN, DEFAULT_RETENTION};
 use pods_api_core::pod::NodeName;
 
 /// The path of the manifests, and how the source reads them.

@@ -1,10 +1,10 @@
 //! Decodes a manifest to a static pod. No I/O.
 
-use pods_api_base::wire::{
+use pods_api_core::pod::{PodUid, SourcePod};
+use pods_api_wire::{
     FieldError, TextError, TreeNode, Value, decode_yaml_text, encode_pod, parse_json, parse_yaml, spaces,
     unknown_fields,
 };
-use pods_api_core::pod::{PodUid, SourcePod};
 
 use super::defaults::set_defaults;
 use super::identity::{Origin, place_on_node, pod_uid};

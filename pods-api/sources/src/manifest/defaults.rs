@@ -2,11 +2,11 @@
 //!
 //! The Go types of Kubernetes cannot distinguish a missing value from an empty string or 0, unless the field
 //! is a pointer. So a field that is not a pointer also gets its default if it is an empty string or 0. Values
-//! of the wrong type stay, and [`encode_pod`](pods_api_base::wire::encode_pod) reports them.
+//! of the wrong type stay, and [`encode_pod`](pods_api_wire::encode_pod) reports them.
 
 use std::collections::HashSet;
 
-use pods_api_base::wire::{Quantity, TreeNode, Value};
+use pods_api_wire::{Quantity, TreeNode, Value};
 
 use super::validate::text;
 

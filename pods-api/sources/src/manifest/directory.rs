@@ -8,7 +8,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use pods_api_base::util::file_version::FileVersion;
+use pods_api_process::file_version::FileVersion;
 use rustix::fs::OFlags;
 
 use super::identity::digest_of;
@@ -136,7 +136,7 @@ fn try_read(path: &Path, known: Option<FileVersion>) -> io::Result<ReadResult> {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::testing::eventually;
+    use pods_api_process::testing::eventually;
     use rustix::fs::{FileType, Mode};
 
     use super::*;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use imbl::OrdMap;
-use pods_api_base::util::file_version::FileVersion;
 use pods_api_core::pod::{PodUid, SourcePod};
+use pods_api_process::file_version::FileVersion;
 
 use super::claims::Claims;
 use super::config::ManifestConfig;

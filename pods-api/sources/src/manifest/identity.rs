@@ -4,9 +4,9 @@
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use pods_api_base::wire::annotations::{CONFIG_HASH, CONFIG_SEEN, CONFIG_SOURCE};
-use pods_api_base::wire::{TreeNode, Value};
 use pods_api_core::pod::{NodeName, PodUid};
+use pods_api_wire::annotations::{CONFIG_HASH, CONFIG_SEEN, CONFIG_SOURCE};
+use pods_api_wire::{TreeNode, Value};
 use ring::digest::{SHA256, digest};
 
 use super::validate::text;
@@ -114,7 +114,7 @@ fn tolerates_all_no_execute(toleration: &TreeNode) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::parse_yaml;
+    use pods_api_wire::parse_yaml;
 
     use super::*;
 

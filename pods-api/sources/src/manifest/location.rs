@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use pods_api_base::util::small_file::check_size;
-use pods_api_base::wire::Value;
+use pods_api_process::small_file::check_size;
+use pods_api_wire::Value;
 
 use super::decode::parse;
 

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::path::Path;
 
-use pods_api_base::wire::{FieldError, PathSegment, TextError};
+use pods_api_wire::{FieldError, PathSegment, TextError};
 
 /// The number of problems that are reported for a manifest. Further ones are only counted.
 const MAX_PROBLEMS: usize = 16;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use pods_api_base::util::durations::{describe_next_attempt, format_age};
 use pods_api_core::pod::PodStore;
+use pods_api_process::durations::{describe_next_attempt, format_age};
 
 use super::files::PublishedPods;
 

@@ -4,7 +4,7 @@
 //! rejects, and checks less than the API server. If only some kubelets reject a pod, the pod is accepted with
 //! a notice.
 //!
-//! [`encode_pod`](pods_api_base::wire::encode_pod) has already checked the types of all values.
+//! [`encode_pod`](pods_api_wire::encode_pod) has already checked the types of all values.
 
 mod container;
 mod syntax;
@@ -12,7 +12,7 @@ mod volume;
 
 use std::collections::HashSet;
 
-use pods_api_base::wire::{TreeNode, Value};
+use pods_api_wire::{TreeNode, Value};
 
 use super::problem::{FieldPath, Problems};
 use syntax::Syntax;

@@ -217,8 +217,7 @@ async fn localhost_is_both_loopback_addresses_and_the_name_in_the_request() {
 #[tokio::test]
 async fn tls_may_end_without_close_notify_and_a_missing_cipher_never_counts() {
     let rcgen::CertifiedKey { cert, signing_key } = rcgen::generate_simple_self_signed([]).unwrap();
-    let config =
-        tokio_rustls::rustls::ServerConfig::builder_with_provider(pods_api_base::util::tls::provider());
+    let config = tokio_rustls::rustls::ServerConfig::builder_with_provider(pods_api_net::tls::provider());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(
         config.with_single_cert(vec![cert.into()], signing_key.into()).unwrap(),

@@ -43,7 +43,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, max_connections
         }
 
         let answering = tokio::time::timeout(lifetime, answer(socket, router.clone()));
-        let task = tokio::spawn(pods_api_base::util::supervisor::isolated(answering)).abort_handle();
+        let task = tokio::spawn(pods_api_process::supervisor::isolated(answering)).abort_handle();
         open.push_back(task);
         // Let the new task answer a request that has already arrived, before the next connection is accepted.
         tokio::task::yield_now().await;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pods_api_base::net::tcp_port::TcpPort;
+use pods_api_net::tcp_port::TcpPort;
 use tokio::net::TcpListener;
 
 use crate::app::AppError;

@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use pods_api_base::net::transport::{BindError, Listener, OtherServer};
 use pods_api_core::pod::Revision;
 use pods_api_core::service::{CheckState, ReportStatus as _};
 use pods_api_core::state::RevisionMark;
+use pods_api_net::transport::{BindError, Listener, OtherServer};
 use tokio::net::UnixStream;
 use tokio::time::sleep;
 use tracing::info;

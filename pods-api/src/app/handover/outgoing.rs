@@ -7,10 +7,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pods_api_base::net::transport::{Listener, ListenerConfig, OtherServer};
-use pods_api_base::util::causes::with_causes;
 use pods_api_core::service::{CheckState, ReportStatus as _};
 use pods_api_core::state::{SaveTrigger, restore_files};
+use pods_api_net::transport::{Listener, ListenerConfig, OtherServer};
+use pods_api_process::causes::with_causes;
 use tokio::net::UnixListener;
 use tokio::sync::Notify;
 use tokio::time::timeout;

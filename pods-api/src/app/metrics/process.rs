@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::util::commit::commit;
+use pods_api_core::sizing::cache_budget::CacheBudget;
+use pods_api_process::commit::commit;
 use procfs::ProcError;
 use procfs::process::{LimitValue, Limits, Process, Stat};
 

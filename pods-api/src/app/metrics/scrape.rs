@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use pods_api_base::util::histogram::RecordedDurations;
+use pods_api_process::histogram::RecordedDurations;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, EncodeMetric as _,

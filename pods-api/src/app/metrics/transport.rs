@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use pods_api_base::net::transport::{CloseReason, ReactorStatus, TransportCounters};
+use pods_api_net::transport::{CloseReason, ReactorStatus, TransportCounters};
 
 use super::Scrape;
 

@@ -129,5 +129,5 @@ fn server_without_any_filter_does_not_start() {
         Filters::install(true)
     });
     // In a container, the tests themselves have a filter.
-    assert_eq!(outcome.join().unwrap().is_ok(), pods_api_base::net::transport::has_seccomp_filter());
+    assert_eq!(outcome.join().unwrap().is_ok(), pods_api_net::transport::has_seccomp_filter());
 }

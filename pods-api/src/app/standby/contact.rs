@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use kube_client::Client;
-use pods_api_base::util::supervisor::supervised;
 use pods_api_core::apiserver::{
     ApiServerError, Backoff, Connect, IMPERSONATION_ADVICE, Identity, Requests, encode,
 };
 use pods_api_core::pod::NodeName;
+use pods_api_process::supervisor::supervised;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

@@ -11,7 +11,7 @@ use std::os::unix::net::{self, UnixDatagram};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use pods_api_base::net::tcp_port::{TcpPort, has_listener, listeners, wildcard_of};
+use pods_api_net::tcp_port::{TcpPort, has_listener, listeners, wildcard_of};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use pods_api_base::util::commit::commit;
-use pods_api_base::util::lock;
 use pods_api_core::apiserver::Identity;
 use pods_api_core::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
+use pods_api_process::commit::commit;
+use pods_api_process::lock;
 use prometheus_client::registry::Registry;
 
 use crate::app::{metrics, own_delays};

@@ -10,8 +10,8 @@ use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use pods_api_base::util::lock;
-use pods_api_base::util::supervisor::spawn_thread;
+use pods_api_process::lock;
+use pods_api_process::supervisor::spawn_thread;
 use rustix::fs::{FileType, fstat};
 
 /// The size of the queue: some thousand lines.

@@ -7,8 +7,8 @@ use std::io::{BufRead as _, BufReader, Lines};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
 
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, TlsListener};
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::json;
 use tempfile::TempDir;
 use tonic::Code;

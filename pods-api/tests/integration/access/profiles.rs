@@ -6,11 +6,11 @@ use std::fs;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
-use pods_api_base::wire::testing::{encode, pod_with_texts};
 use pods_api_fake_apiserver::FakeApiServer;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use pods_api_proto::podsapi::v1::{LookupRequest, ObjectKind};
 use pods_api_proto::v1alpha1::{GetPodRequest, WatchPodsRequest};
+use pods_api_wire::testing::{encode, pod_with_texts};
 use prost::Message as _;
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::{FakeApiServer, Object};
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::{Value, json};
 
 use super::client::{get, get_as};

@@ -101,8 +101,8 @@ fn ready_pod(message: &str) -> Bytes {
             "lastState": {"terminated": {"exitCode": 1, "containerID": "containerd://a0", "message": message}},
         }]},
     });
-    let tree = pods_api_base::wire::parse_json(pod.to_string().as_bytes()).unwrap();
-    let mut pod = pods_api_base::wire::encode_pod(&tree).unwrap().to_vec();
+    let tree = pods_api_wire::parse_json(pod.to_string().as_bytes()).unwrap();
+    let mut pod = pods_api_wire::encode_pod(&tree).unwrap().to_vec();
     let start = memchr::memmem::find(&pod, message.as_bytes()).unwrap();
     pod[start..start + message.len()].iter_mut().filter(|byte| **byte == b'~').for_each(|byte| *byte = 0xaa);
     pod.into()

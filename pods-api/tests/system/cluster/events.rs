@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 
-use pods_api_base::wire::pod_to_json;
 use pods_api_cli::compare::differences;
 use pods_api_proto::k8s::io::api::core::v1::Pod;
 use pods_api_proto::v1alpha1::pods_client::PodsClient;
 use pods_api_proto::v1alpha1::{EventType, ListPodsRequest, WatchPodsRequest};
+use pods_api_wire::pod_to_json;
 use prost::Message as _;
 use serde_json::Value;
 

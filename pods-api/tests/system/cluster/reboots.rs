@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_cli::compare::{Difference, differences, find_rule};
 use pods_api_testnode::{Component, Logind, NODE_NAME, Options, TEST_IMAGE};
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::{Value, json};
 
 use super::events::NamedPod;

@@ -6,9 +6,9 @@ use std::fs::{self, File};
 use std::process::Command;
 use std::time::Duration;
 
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_fake_apiserver::FakeApiServer;
 use pods_api_testnode::Clients;
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::json;
 use tempfile::{NamedTempFile, TempDir};
 

@@ -4,9 +4,9 @@
 use std::fs;
 use std::os::unix::process::CommandExt as _;
 
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_core::access::lacks_peer_pidfd;
 use pods_api_fake_apiserver::FakeApiServer;
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::json;
 
 use super::callers::{AGENT, CONTAINER};

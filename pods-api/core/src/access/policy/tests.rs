@@ -2,7 +2,7 @@
 
 mod table;
 
-use pods_api_base::testing::cpu_time;
+use pods_api_process::testing::cpu_time;
 
 use super::*;
 use crate::access::Identity;

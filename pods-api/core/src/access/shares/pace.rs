@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 

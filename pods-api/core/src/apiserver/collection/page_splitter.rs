@@ -4,8 +4,8 @@
 //! namespaces. This keeps such a page from being in memory beside its objects.
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use pods_api_base::wire::JsonItems;
-use pods_api_base::wire::varint::{Fields, last_field, put_length_field};
+use pods_api_wire::JsonItems;
+use pods_api_wire::varint::{Fields, last_field, put_length_field};
 
 use crate::apiserver::{MalformedResponse, MediaType};
 
@@ -175,7 +175,7 @@ impl ProtobufItems {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::wire::varint::put_varint_field;
+    use pods_api_wire::varint::put_varint_field;
 
     use super::*;
     use crate::apiserver::read_page;

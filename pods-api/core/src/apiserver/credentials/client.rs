@@ -22,7 +22,7 @@ use hyper_util::client::legacy::connect::{Connection as _, HttpConnector};
 use hyper_util::rt::TokioIo;
 use kube_client::client::{Body, ConfigExt as _};
 use kube_client::{Client, Config};
-use pods_api_base::util::causes;
+use pods_api_process::causes;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;

@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::Uri;
 use kube_client::config::{AuthInfo, Cluster, ExecAuthCluster, ExecConfig};
-use pods_api_base::util::file_version::FileVersion;
-use pods_api_base::util::small_file::check_size;
+use pods_api_process::file_version::FileVersion;
+use pods_api_process::small_file::check_size;
 use secrecy::ExposeSecret as _;
 
 use super::kubeconfig;

@@ -18,7 +18,7 @@ use hyper_util::client::legacy::connect::Connect;
 use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::TokioTimer;
 use kube_client::client::Body;
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

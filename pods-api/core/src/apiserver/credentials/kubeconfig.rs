@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use kube_client::config::{AuthInfo, Cluster};
-use pods_api_base::util::small_file::check_size;
-use pods_api_base::wire::{decode_yaml_text, spaces};
+use pods_api_process::small_file::check_size;
+use pods_api_wire::{decode_yaml_text, spaces};
 use serde::Deserialize;
 
 use super::configuration::FileError;

@@ -6,8 +6,8 @@ use http::Request;
 use http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt as _, Limited};
 use kube_client::Client;
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::wire::names::is_dns_subdomain;
+use pods_api_process::causes::with_causes;
+use pods_api_wire::names::is_dns_subdomain;
 use serde_json::Value;
 
 use super::{Credentials, on_credentials_thread};

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use k8s_openapi::jiff::Timestamp;
 use kube_client::config::ExecConfig;
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 use serde_json::{Value, json};
 
 use super::tls::{ClientIdentity, Pem};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pods_api_base::util::blocking::Blocking;
+use pods_api_process::blocking::Blocking;
 use tokio::runtime::Handle;
 
 use super::plugin::running_plugin;

@@ -81,7 +81,7 @@ pub(super) fn client_config(
     identity: Option<&ClientIdentity>,
 ) -> Result<ClientConfig, String> {
     // The library uses the default provider of the process. If a program has installed its own, that stays.
-    let _ = Arc::unwrap_or_clone(pods_api_base::util::tls::provider()).install_default();
+    let _ = Arc::unwrap_or_clone(pods_api_net::tls::provider()).install_default();
 
     let mut base = Config::new(http::Uri::default());
     base.accept_invalid_certs = matches!(trust, ServerTrust::Any);

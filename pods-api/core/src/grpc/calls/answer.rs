@@ -1,7 +1,7 @@
 //! Answers complete requests.
 
-use pods_api_base::net::http2::{Connection, RequestHead, StreamId};
-use pods_api_base::net::transport::WorkBudget;
+use pods_api_net::http2::{Connection, RequestHead, StreamId};
+use pods_api_net::transport::WorkBudget;
 use tonic::Code;
 
 use super::Calls;

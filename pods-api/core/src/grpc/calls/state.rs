@@ -1,6 +1,6 @@
 //! The states of an open call.
 
-use pods_api_base::net::http2::RequestHead;
+use pods_api_net::http2::RequestHead;
 
 use crate::grpc::limits::REQUEST_BYTES;
 use crate::grpc::list_call::ListCall;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use pods_api_base::net::http2::ErrorCode;
-use pods_api_base::net::http2::testing::{data, goaway, headers, ping, rst_stream, settings, window_update};
+use pods_api_net::http2::ErrorCode;
+use pods_api_net::http2::testing::{data, goaway, headers, ping, rst_stream, settings, window_update};
 
 use super::{Client, MAX_CHANGES, Node, begin, end};
 use crate::access::Resource;

@@ -1,7 +1,7 @@
 //! Lists that are larger than a caller's share, and that clients read slowly while the pods change.
 
-use pods_api_base::net::http2::testing::settings;
-use pods_api_base::util::cache_budget::CacheBudget;
+use crate::sizing::cache_budget::CacheBudget;
+use pods_api_net::http2::testing::settings;
 
 use super::super::testing::{Client, Node};
 use crate::access::{Policy, RateConfig, Resource, ResourceLimits, Scope, Shares};

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use pods_api_base::net::http2::testing::{data, settings};
+use pods_api_net::http2::testing::{data, settings};
 use pods_api_proto::podsapi::v1::LookupRequest;
 use pods_api_proto::podsapi::v1::lookup_request::Key;
 use prost::Message as _;

@@ -1,7 +1,7 @@
 //! How much a connection does in one turn, before the worker serves other connections.
 
-use pods_api_base::net::http2::ErrorCode;
-use pods_api_base::net::http2::testing::rst_stream;
+use pods_api_net::http2::ErrorCode;
+use pods_api_net::http2::testing::rst_stream;
 
 use super::super::testing::{Client, Node, PODS, begin, end};
 

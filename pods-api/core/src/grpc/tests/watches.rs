@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pods_api_base::net::http2::ErrorCode;
-use pods_api_base::net::http2::testing::{ping, settings, window_update};
+use pods_api_net::http2::ErrorCode;
+use pods_api_net::http2::testing::{ping, settings, window_update};
 
 use super::super::testing::{Client, Node, PODS};
 

@@ -8,7 +8,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pods_api_base::wire::{PodView, format_rfc3339};
+use pods_api_wire::{PodView, format_rfc3339};
 use tokio::time::Instant;
 
 use super::saved::SavedVerdicts;

@@ -13,8 +13,8 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::sizing::memory::ListBudget;
 use imbl::ordmap::DiffItem;
-use pods_api_base::util::memory::ListBudget;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, json};
 
@@ -211,7 +211,7 @@ fn new_value<'a, K, V>(difference: &DiffItem<'a, 'a, K, V>) -> (&'a K, Option<&'
 mod tests {
     use std::fs;
 
-    use pods_api_base::util::memory::ListLimit;
+    use crate::sizing::memory::ListLimit;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 use std::fs;
 
-use pods_api_base::util::memory::{ListLimit, MemoryLimit, RESERVED_BYTES};
+use crate::sizing::memory::{ListLimit, MemoryLimit, RESERVED_BYTES};
 use serde_json::json;
 use tempfile::TempDir;
 

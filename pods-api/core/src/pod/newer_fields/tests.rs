@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use pods_api_base::wire::testing::{encode, renumbered};
 use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_wire::testing::{encode, renumbered};
 use prost::Message as _;
 use serde_json::Value;
 
@@ -87,7 +87,7 @@ fn pods_of_a_newer_kubernetes_are_served_whole_and_reported() {
 
 fn unknown_fields(pod: &[u8]) -> Vec<(&'static str, u32)> {
     let mut fields = Vec::new();
-    pods_api_base::wire::for_each_future_field(pod, &[], &mut |message, number| {
+    pods_api_wire::for_each_future_field(pod, &[], &mut |message, number| {
         fields.push((message, number));
     });
     fields

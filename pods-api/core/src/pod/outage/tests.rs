@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_wire::{encode_pod, parse_json};
 use prost::Message as _;
 use serde_json::{Value, json};
 

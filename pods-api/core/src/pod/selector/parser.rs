@@ -1,6 +1,6 @@
 //! The parser of label selectors.
 
-use pods_api_base::wire::names::{is_label_value, is_qualified_name};
+use pods_api_wire::names::{is_label_value, is_qualified_name};
 
 use super::{Operator, Requirement, SelectorError};
 

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use pods_api_base::wire::PodView;
+use pods_api_wire::PodView;
 
 use crate::pod::live::grace_period_seconds;
 use crate::pod::update::SourcePod;

@@ -4,7 +4,7 @@
 //! compares bytes, so a change of the source would otherwise be an event.
 
 use bytes::Bytes;
-use pods_api_base::wire::{decode, encode_pod, parse_json, pod_to_json};
+use pods_api_wire::{decode, encode_pod, parse_json, pod_to_json};
 use prost::Message as _;
 
 use crate::pod::reported::status_of;

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use pods_api_base::wire::annotations::CONFIG_SEEN;
-use pods_api_base::wire::{PodEdit, decode, pod_to_json};
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pods_api_wire::annotations::CONFIG_SEEN;
+use pods_api_wire::{PodEdit, decode, pod_to_json};
 
 use super::edit::{EditAge, grace_period};
 use super::encoding::encoded_as_manifest;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use pods_api_base::wire::PodView;
+use pods_api_wire::PodView;
 
 use super::edit::EditAge;
 use super::entry::{Listed, Mirror, RuntimeEvidence};

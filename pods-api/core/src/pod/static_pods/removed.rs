@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use pods_api_base::wire::PodView;
-use pods_api_base::wire::annotations::CONFIG_SEEN;
+use pods_api_wire::PodView;
+use pods_api_wire::annotations::CONFIG_SEEN;
 
 use super::StaticPodKey;
 use super::edit::{Edit, grace_period};

@@ -2,10 +2,10 @@ mod upgrades;
 
 use std::collections::BTreeMap;
 
-use pods_api_base::wire::PodEdit;
-use pods_api_base::wire::annotations::{CONFIG_HASH, CONFIG_SEEN};
 use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use pods_api_wire::PodEdit;
+use pods_api_wire::annotations::{CONFIG_HASH, CONFIG_SEEN};
 use prost::Message as _;
 
 use super::*;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pods_api_base::wire::{PodView, decode, with_future_fields};
+use pods_api_wire::{PodView, decode, with_future_fields};
 use prost::{DecodeError, Message as _};
 
 use super::choice::is_behind;

@@ -1,6 +1,6 @@
 //! The parts of a pod's metadata and spec that its status depends on.
 
-use pods_api_base::wire::annotations::CONFIG_SOURCE;
+use pods_api_wire::annotations::CONFIG_SOURCE;
 use v1::ContainerRestartRule;
 
 use super::entry::RESTARTING_ALL;

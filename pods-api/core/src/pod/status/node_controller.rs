@@ -3,8 +3,8 @@
 //!
 //! The mark says nothing about the pod, and a load balancer that believed it would lose all backends at once.
 
-use pods_api_base::wire::number::{CONDITION_REASON, CONDITION_STATUS, CONDITION_TYPE, STATUS_CONDITIONS};
-use pods_api_base::wire::varint::{text_of, values_of};
+use pods_api_wire::number::{CONDITION_REASON, CONDITION_STATUS, CONDITION_TYPE, STATUS_CONDITIONS};
+use pods_api_wire::varint::{text_of, values_of};
 
 use super::conditions::{CONTAINERS_READY, READY, find};
 use super::v1;

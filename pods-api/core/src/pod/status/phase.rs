@@ -4,7 +4,7 @@
 //! server moves it forward, and only with proof: to `Running` with the start of a regular container, and to a
 //! final phase if nothing more can run.
 
-use pods_api_base::wire::decode;
+use pods_api_wire::decode;
 
 use super::conditions::is_initialized;
 use super::containers::DerivedContainer;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use pods_api_base::wire::Quantity;
+use pods_api_wire::Quantity;
 
 use super::facts::{PodFacts, Role, SpecContainer};
 use super::{ApiQuantity, ResourceList, v1};

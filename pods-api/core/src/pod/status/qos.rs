@@ -1,6 +1,6 @@
 //! Computes a pod's QoS class from its spec.
 
-use pods_api_base::wire::Quantity;
+use pods_api_wire::Quantity;
 
 use super::facts::{PodFacts, Role};
 use super::v1;

@@ -3,7 +3,7 @@
 //! The kubelet keeps statuses only in memory. After a boot, it runs every static pod, and every other pod
 //! that has no final phase in the API server.
 
-use pods_api_base::wire::{PodView, decode, with_future_fields};
+use pods_api_wire::{PodView, decode, with_future_fields};
 use prost::Message as _;
 
 use super::choice::{choose, is_ahead};

@@ -9,8 +9,8 @@
 //! is converted in the same way before it is compared. For a running container, the kubelet reports the
 //! runtime's values, and so does this module.
 
-use pods_api_base::wire::Quantity;
 use pods_api_proto::runtime::v1::LinuxContainerResources;
+use pods_api_wire::Quantity;
 
 use super::entry;
 use super::facts::{Role, SpecContainer};

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use pods_api_base::wire::PodView;
+use pods_api_wire::PodView;
 
 use super::{EventSink, Now, StoreWriter};
 use crate::pod::update::{SourceId, SourcePod};

@@ -1,7 +1,7 @@
 use std::task::Waker;
 
-use pods_api_base::wire::PodView;
 use pods_api_proto::k8s::io::api::core::v1::Pod;
+use pods_api_wire::PodView;
 use prost::Message as _;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use pods_api_base::testing::eventually;
+use pods_api_process::testing::eventually;
 use tempfile::TempDir;
 
 use super::*;

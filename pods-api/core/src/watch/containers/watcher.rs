@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::task::Waker;
 
-use pods_api_base::net::transport::WorkBudget;
-use pods_api_base::util::lock;
+use pods_api_net::transport::WorkBudget;
+use pods_api_process::lock;
 use pods_api_proto::podsapi::v1::container_event::Type;
 use pods_api_proto::podsapi::v1::{Container, ContainerEvent};
 use prost::Message as _;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pods_api_base::net::transport::WorkBudget;
+use pods_api_net::transport::WorkBudget;
 use pods_api_proto::podsapi::v1::KindStatus;
 use tokio::sync::watch::Receiver;
 

@@ -6,7 +6,7 @@ mod reads;
 
 use std::task::Waker;
 
-use pods_api_base::net::transport::WorkBudget;
+use pods_api_net::transport::WorkBudget;
 use pods_api_proto::podsapi::v1::MetadataEvent;
 use pods_api_proto::podsapi::v1::kind_status::State;
 use pods_api_proto::podsapi::v1::metadata_event::Type;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use pods_api_base::net::transport::WorkBudget;
+use pods_api_net::transport::WorkBudget;
 use pods_api_proto::podsapi::v1::metadata_event::Type;
 use pods_api_proto::podsapi::v1::{self, KindStatus, MetadataEvent, ObjectMetadata};
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Wake, Waker};
 
-use pods_api_base::wire::Mask;
+use pods_api_wire::Mask;
 
 use super::*;
 use crate::access::{PeerKey, RateConfig, Resource, ResourceLimits, Share, Shares};

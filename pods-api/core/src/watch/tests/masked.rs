@@ -1,8 +1,8 @@
 //! Tests of watches with field masks.
 
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::wire::Mask;
+use crate::sizing::cache_budget::CacheBudget;
 use pods_api_proto::documented::PodWatchResponse;
+use pods_api_wire::Mask;
 
 use super::*;
 

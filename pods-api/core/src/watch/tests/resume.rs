@@ -1,7 +1,7 @@
 //! Tests of clients that continue after the last revision they have received.
 
-use pods_api_base::wire::Mask;
 use pods_api_proto::documented::PodWatchResponse;
+use pods_api_wire::Mask;
 use proptest::prelude::*;
 
 use super::model::{selected, web_history, whole_history};

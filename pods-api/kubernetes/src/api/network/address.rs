@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use pods_api_base::net::tcp_port::TcpPort;
-use pods_api_base::util::supervisor::{isolated, supervised};
 use pods_api_core::access::Peer;
+use pods_api_net::tcp_port::TcpPort;
+use pods_api_process::supervisor::{isolated, supervised};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -12,9 +12,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pods_api_base::util::tls::Acceptor;
 use pods_api_core::pod::NodeName;
 use pods_api_core::state::{keep_file, replace_file};
+use pods_api_net::tls::Acceptor;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
@@ -110,7 +110,7 @@ impl CertificateAuthority {
     pub fn read(directory: &Path) -> Result<Self, CertificateError> {
         let read = |name| {
             let path = directory.join(name);
-            pods_api_base::util::small_file::check_size(&path)
+            pods_api_process::small_file::check_size(&path)
                 .and_then(|()| std::fs::read_to_string(&path))
                 .map_err(|error| CertificateError::File(path, error))
         };

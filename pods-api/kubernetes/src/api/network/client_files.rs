@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::util::defaults::KUBECONFIG;
+use pods_api_core::defaults::KUBECONFIG;
 use pods_api_core::pod::ArcCell;
 use pods_api_core::state::MAX_DISK_WAIT;
 use pods_api_core::state::{keep_file, remove_unfinished_files, replace_file};
+use pods_api_process::blocking::Blocking;
 
 const AUTHORITY: &str = "ca.crt";
 

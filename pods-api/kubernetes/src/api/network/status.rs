@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 
 use crate::api::tokens::MissingRights;
 

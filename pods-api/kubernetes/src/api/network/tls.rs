@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
-use pods_api_base::util::lock;
 use pods_api_core::access::Peer;
 use pods_api_core::apiserver::clock::cluster_time;
 use pods_api_core::pod::PodUid;
 use pods_api_core::pod::injection::VIEW_LABEL;
 use pods_api_core::service::{Caller, ConnectionShare, Refusal, Service};
+use pods_api_process::lock;
 use tokio::time::{Instant, timeout};
 
 use super::client_socket::BlockedSince;

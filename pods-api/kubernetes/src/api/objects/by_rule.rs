@@ -9,13 +9,13 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, Response, Uri};
-use pods_api_base::wire::Mask;
 use pods_api_core::apiserver::SLOW_RESPONSE;
 use pods_api_core::objects::ObjectKind;
 use pods_api_core::pod::Revision;
 use pods_api_core::service::{Caller, VisibleObjects};
 use pods_api_core::watch::{WantedKind, WatchKind};
 use pods_api_proto::podsapi::v1::kind_status::State;
+use pods_api_wire::Mask;
 use tokio::time::timeout;
 
 use super::super::answer::{KubernetesApi, RETRY_SOON, json_response};

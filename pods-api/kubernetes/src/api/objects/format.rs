@@ -1,9 +1,9 @@
 //! The forms in JSON in which clients get a Node or a namespace. No I/O.
 
 use bytes::Bytes;
-use pods_api_base::wire::annotations::INITIAL_EVENTS_END;
 use pods_api_core::objects::{ClusterObject, ObjectKind};
 use pods_api_core::pod::Revision;
+use pods_api_wire::annotations::INITIAL_EVENTS_END;
 use serde_json::json;
 
 use super::super::status::KubernetesStatus;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pods_api_base::wire::number::META_CREATION_TIMESTAMP;
-use pods_api_base::wire::varint::{last_field, values_of};
 use pods_api_core::pod::{PodChange, Record};
+use pods_api_wire::number::META_CREATION_TIMESTAMP;
+use pods_api_wire::varint::{last_field, values_of};
 
 use super::step::PodKey;
 

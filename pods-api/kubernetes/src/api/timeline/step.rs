@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use pods_api_base::wire::Mask;
 use pods_api_core::pod::{ChangeKind, Namespace, PodName, Record, Revision};
+use pods_api_wire::Mask;
 
 use super::super::served_pod::ServedPod;
 

@@ -5,12 +5,12 @@ mod lists;
 mod node;
 mod server;
 
-use pods_api_base::util::cache_budget::CacheBudget;
-use pods_api_base::wire::Mask;
 use pods_api_core::pod::idle::IDLE_SWEEPS;
 use pods_api_core::pod::testing::{PodSketch, new_record};
 use pods_api_core::pod::{ByteMeter, Record};
 use pods_api_core::service::OpenLists;
+use pods_api_core::sizing::cache_budget::CacheBudget;
+use pods_api_wire::Mask;
 
 use super::super::pod_json::Dialect;
 use super::steps::MAX_REPLACED_BYTES;

@@ -9,9 +9,9 @@ use std::sync::Mutex;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pods_api_base::util::lock;
 use pods_api_core::pod::PodUid;
 use pods_api_core::state::BackgroundFile;
+use pods_api_process::lock;
 use serde::{Deserialize, Serialize};
 
 use super::token::digest_of;

@@ -10,10 +10,10 @@ use k8s_openapi::api::authorization::v1::{
 };
 use kube_client::Api;
 use kube_client::core::params::PostParams;
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::lock;
 use pods_api_core::apiserver::credentials::on_credentials_thread;
 use pods_api_core::pod::PodUid;
+use pods_api_process::causes::with_causes;
+use pods_api_process::lock;
 use tokio::time::timeout;
 
 use super::authenticator::{ApiServerConnection, ConnectApiServer};

@@ -14,9 +14,9 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
-use pods_api_base::util::lock;
-use pods_api_base::util::supervisor::isolated;
 use pods_api_core::pod::PodUid;
+use pods_api_process::lock;
+use pods_api_process::supervisor::isolated;
 use tokio::sync::watch;
 
 use super::token::TokenError;

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pods_api_base::util::supervisor::isolated;
 use pods_api_core::pod::ArcCell;
 use pods_api_core::state::BackgroundFile;
+use pods_api_process::supervisor::isolated;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

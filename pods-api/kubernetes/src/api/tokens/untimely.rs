@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
-use pods_api_base::util::lock;
+use pods_api_process::lock;
 use tokio::time::Instant;
 
 use super::reviews::Verdict;

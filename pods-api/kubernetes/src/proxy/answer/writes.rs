@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use http::{Response, header};
-use pods_api_base::wire::Mask;
 use pods_api_core::objects::{ObjectCache, ObjectKind};
+use pods_api_wire::Mask;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use pods_api_base::wire::pod_to_json;
 use pods_api_core::pod::{PodUid, Snapshot};
+use pods_api_wire::pod_to_json;
 use serde_json::Value;
 
 use super::{AUTHORITIES, MOVED_VOLUME};

@@ -8,9 +8,9 @@ use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
-use pods_api_base::util::causes::with_causes;
-use pods_api_base::util::lock;
 use pods_api_core::apiserver::connector::{AnonymousConnector, HttpVersion};
+use pods_api_process::causes::with_causes;
+use pods_api_process::lock;
 use socket2::SockRef;
 
 use super::shared_stream::{SharedStream, StreamHandle};

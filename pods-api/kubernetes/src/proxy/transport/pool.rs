@@ -12,9 +12,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use http::{HeaderValue, Request, Response, header};
-use pods_api_base::util::lock;
 use pods_api_core::apiserver::connector::{AnonymousConnector, HttpVersion, PING_INTERVAL};
 use pods_api_core::apiserver::{Health, HealthMonitor, SLOW_RESPONSE, Verdict};
+use pods_api_process::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 

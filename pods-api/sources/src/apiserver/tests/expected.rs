@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use pods_api_base::wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
 use pods_api_core::apiserver::testing::encoded;
+use pods_api_wire::annotations::{CONFIG_SEEN, CONFIG_SOURCE};
 use serde_json::json;
 
 use super::{Cluster, Object};

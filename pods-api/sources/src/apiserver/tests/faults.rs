@@ -1,8 +1,8 @@
 //! Tests with faults of the API server and the connection.
 
-use pods_api_base::util::memory::{ListLimit, MemoryLimit, RESERVED_BYTES};
 use pods_api_core::apiserver::RestartReason;
 use pods_api_core::pod::PodFeed;
+use pods_api_core::sizing::memory::{ListLimit, MemoryLimit, RESERVED_BYTES};
 use pods_api_fake_apiserver::Refusal;
 
 use super::*;

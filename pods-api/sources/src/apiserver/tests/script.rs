@@ -1,7 +1,7 @@
 //! Tests that the store has the pods of the API server after thousands of random changes and faults.
 
 use fastrand::Rng;
-use pods_api_base::wire::varint::put_length_field;
+use pods_api_wire::varint::put_length_field;
 use serde_json::json;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests of the pods in the store after lists and events.
 
-use pods_api_base::wire::varint::put_length_field;
 use pods_api_core::apiserver::RestartReason;
+use pods_api_wire::varint::put_length_field;
 use serde_json::json;
 
 use super::*;

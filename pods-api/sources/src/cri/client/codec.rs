@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use bytes::Buf as _;
 use http::uri::PathAndQuery;
-use pods_api_base::wire::repair_message;
+use pods_api_wire::repair_message;
 use prost::Message;
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 use tonic::client::Grpc;

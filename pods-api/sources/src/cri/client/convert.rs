@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use pods_api_base::wire::annotations::CONFIG_SOURCE;
 use pods_api_core::pod::status::{Container, ContainerMount, RunState, Sandbox, SandboxNetwork, UnixNanos};
 use pods_api_core::pod::{IdentityRank, KubeletIdentity, PodUid, SandboxId};
 use pods_api_proto::runtime::v1 as cri;
+use pods_api_wire::annotations::CONFIG_SOURCE;
 
 use super::UID_LABEL;
 use super::first_process::HOST_HANDLERS;

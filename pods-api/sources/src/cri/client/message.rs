@@ -10,9 +10,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use pods_api_base::util::blocking::Blocking;
-use pods_api_base::wire::repair_text;
+use pods_api_process::blocking::Blocking;
 use pods_api_proto::runtime::v1 as cri;
+use pods_api_wire::repair_text;
 use rustix::fs::OFlags;
 
 const PATH_ANNOTATION: &str = "io.kubernetes.container.terminationMessagePath";

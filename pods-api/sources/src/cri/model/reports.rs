@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use pods_api_base::wire::number;
-use pods_api_base::wire::varint::{put_length_field, valid_fields, values_of};
 use pods_api_core::pod::{SourceId, SourcePod, Update};
+use pods_api_wire::number;
+use pods_api_wire::varint::{put_length_field, valid_fields, values_of};
 use prost::Message as _;
 
 use super::spec::UID;

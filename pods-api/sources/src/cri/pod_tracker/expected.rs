@@ -28,7 +28,7 @@ pub(super) const MIN_READ_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) const MAX_READ_INTERVAL: Duration = Duration::from_millis(500);
 /// Expected changes that are kept. A storm of events causes more of them, and a full list then finds the
 /// changes.
-pub(super) const MAX_EXPECTED: usize = pods_api_base::util::supported_node::CONTAINERS;
+pub(super) const MAX_EXPECTED: usize = pods_api_core::sizing::supported_node::CONTAINERS;
 
 /// The changes of a container or sandbox, in the order in which they happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -89,7 +89,7 @@ impl NamespaceChecks {
 
 #[cfg(test)]
 mod tests {
-    use pods_api_base::util::supported_node;
+    use pods_api_core::sizing::supported_node;
 
     use super::*;
 

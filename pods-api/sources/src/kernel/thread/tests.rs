@@ -2,8 +2,8 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pods_api_base::testing::eventually;
 use pods_api_core::pod::{ArcCell, ByteMeter, CgroupId, StoreConfig, StoreThread};
+use pods_api_process::testing::eventually;
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::*;

@@ -1,8 +1,8 @@
 use std::sync::Mutex;
 
-use pods_api_base::util::supported_node;
 use pods_api_core::pod::Pid;
 use pods_api_core::pod::testing::{PodSketch, snapshot_of};
+use pods_api_core::sizing::supported_node;
 
 use super::*;
 

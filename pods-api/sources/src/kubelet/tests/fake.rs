@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use pods_api_base::wire::{encode_pod, parse_json};
 use pods_api_proto::podsapi::v1::node_server::{Node, NodeServer};
 use pods_api_proto::podsapi::v1::{
     LookupRequest, LookupResponse, StatusRequest, StatusResponse, WatchersRequest, WatchersResponse,
@@ -17,6 +16,7 @@ use pods_api_proto::v1alpha1::{
     EventType, GetPodRequest, GetPodResponse, ListPodsRequest, ListPodsResponse, WatchPodsEvent,
     WatchPodsRequest,
 };
+use pods_api_wire::{encode_pod, parse_json};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::{UnboundedReceiverStream, UnixListenerStream};

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::os::unix::net::UnixListener;
 
-use pods_api_base::util::memory::RESERVED_BYTES;
+use pods_api_core::sizing::memory::RESERVED_BYTES;
 use pods_api_proto::v1alpha1::EventType;
 use serde_json::json;
 use tonic::Status;

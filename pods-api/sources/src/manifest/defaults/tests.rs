@@ -1,5 +1,5 @@
-use pods_api_base::wire::{encode_pod, parse_yaml};
 use pods_api_proto::k8s::io::api::core::v1::{Container, Pod, PodSpec, Volume};
+use pods_api_wire::{encode_pod, parse_yaml};
 use prost::Message as _;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use pods_api_base::wire::{TreeNode, Value};
+use pods_api_wire::{TreeNode, Value};
 
 use super::super::problem::FieldPath;
 use super::{Validator, entries, items, number, syntax, text};

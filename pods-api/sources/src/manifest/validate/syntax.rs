@@ -1,6 +1,6 @@
 //! The syntax of names and values in a pod.
 
-use pods_api_base::wire::names::{is_dns_label, is_dns_subdomain, is_label_value, is_qualified_name};
+use pods_api_wire::names::{is_dns_label, is_dns_subdomain, is_label_value, is_qualified_name};
 
 /// A check of a text.
 #[derive(Clone, Copy)]

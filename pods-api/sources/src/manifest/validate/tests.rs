@@ -1,4 +1,4 @@
-use pods_api_base::wire::parse_yaml;
+use pods_api_wire::parse_yaml;
 
 use super::super::defaults::set_defaults;
 use super::*;

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use pods_api_base::wire::volume_sources;
-use pods_api_base::wire::{Quantity, TreeNode, Value};
+use pods_api_wire::volume_sources;
+use pods_api_wire::{Quantity, TreeNode, Value};
 
 use super::super::problem::FieldPath;
 use super::{Validator, items, syntax, text};

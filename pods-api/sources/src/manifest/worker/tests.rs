@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use pods_api_base::util::defaults::DEFAULT_RETENTION;
+use pods_api_core::defaults::DEFAULT_RETENTION;
 
 use super::super::tests::{apply, describe, manifest};
 use super::super::watch;

@@ -8,7 +8,7 @@ use std::time::{Instant, SystemTime};
 use super::*;
 use crate::harness::{ChildGuard, Need, Server, can_run};
 
-const LOG: &str = "--log=info,pods_api_base::util::supervisor=debug";
+const LOG: &str = "--log=info,pods_api_process::supervisor=debug";
 
 /// The tasks that a process has logged. Only one process in a mount namespace has the thread `probe`, so that
 /// needs a new namespace.

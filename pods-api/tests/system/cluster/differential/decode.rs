@@ -3,7 +3,7 @@
 
 use k8s_pb::apimachinery::pkg::apis::meta::v1::{ListMeta, Status, WatchEvent};
 use k8s_pb::apimachinery::pkg::runtime::Unknown;
-use pods_api_base::wire::pod_to_json;
+use pods_api_wire::pod_to_json;
 use prost::Message;
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Pod;
 use kube_client::core::ObjectList;
-use pods_api_base::wire::testing::{Choices, encode, pod_json};
 use pods_api_client::{Cache, Options, PodExt as _};
+use pods_api_wire::testing::{Choices, encode, pod_json};
 use prost::Message as _;
 use serde_json::json;
 use tokio::runtime::Handle;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use pods_api_base::wire::number::POD_STATUS;
-use pods_api_base::wire::varint::put_length_field;
+use pods_api_wire::number::POD_STATUS;
+use pods_api_wire::varint::put_length_field;
 use prost::Message as _;
 
 use super::super::testing::*;

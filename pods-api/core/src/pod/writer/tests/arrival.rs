@@ -3,7 +3,7 @@
 
 use std::sync::Mutex;
 
-use pods_api_base::wire::PodEdit;
+use pods_api_wire::PodEdit;
 
 use super::super::*;
 use crate::pod::status::testing::view;

@@ -1,7 +1,7 @@
 //! Saved pods that the first list lacks.
 
-use pods_api_base::wire::annotations::CONFIG_SOURCE;
 use pods_api_proto::k8s::io::api::core::v1;
+use pods_api_wire::annotations::CONFIG_SOURCE;
 use prost::Message as _;
 
 use super::*;

@@ -100,7 +100,7 @@ fn status_of_a_disconnected_kubelet_stays_until_the_api_server_has_a_newer_one()
     assert_eq!(store.apply([Update::Disconnected(KUBELET)]), [] as [&str; 0]);
     // A new label is no newer status.
     let mut labelled = pod("a", "1");
-    labelled.pod = pods_api_base::wire::PodEdit::new(&labelled.pod).annotation("k", "v").finish().unwrap();
+    labelled.pod = pods_api_wire::PodEdit::new(&labelled.pod).annotation("k", "v").finish().unwrap();
     let update = Update::Changes { source: API_SERVER, pods: vec![labelled], gone: vec![] };
     assert_eq!(store.apply([update]), ["MODIFIED a 2"]);
     assert_eq!(store.apply([lists(API_SERVER, "a", "lost")]), ["MODIFIED a lost"]);
@@ -249,7 +249,7 @@ fn mirror_does_not_take_a_static_pod_back_to_an_older_status() {
 fn mirror_provides_the_status_of_a_static_pod_that_the_kubelet_has_not_looked_at() {
     let looked_at = static_pod("Running", 7, true);
     let status = b"\x0a\x07Pending";
-    let listed = pods_api_base::wire::PodEdit::new(&looked_at.pod).status(status).finish().unwrap();
+    let listed = pods_api_wire::PodEdit::new(&looked_at.pod).status(status).finish().unwrap();
     let listed = SourcePod { pod: listed, ..looked_at.clone() };
     let mut store = Store::new();
     store.apply([

@@ -1,6 +1,6 @@
 //! Tests with a kubelet that restarts while the API server is away, and then lists only its static pods.
 
-use pods_api_base::wire::PodEdit;
+use pods_api_wire::PodEdit;
 
 use super::*;
 use crate::pod::SourcePod;

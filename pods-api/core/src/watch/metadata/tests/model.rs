@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
 use fastrand::Rng;
-use pods_api_base::wire::format_rfc3339;
+use pods_api_wire::format_rfc3339;
 
 use super::pods::pod;
 use super::*;

@@ -1,6 +1,6 @@
 //! Watches that ask for the namespace of each pod. The tests play the task that makes the reads.
 
-use pods_api_base::wire::format_rfc3339;
+use pods_api_wire::format_rfc3339;
 
 use super::*;
 use crate::apiserver::testing::encoded;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pods_api_base::util::memory::ListLimit;
+use crate::sizing::memory::ListLimit;
 use pods_api_fake_apiserver::{FakeApiServer, Refusal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;

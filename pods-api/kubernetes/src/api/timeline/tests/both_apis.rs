@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pods_api_base::wire::PodView;
 use pods_api_core::pod::SourceId::{ApiServer, Cri, Manifest, Upstream};
 use pods_api_core::pod::status::testing::view;
 use pods_api_core::pod::{SourceId, SourcePod, Update};
+use pods_api_wire::PodView;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

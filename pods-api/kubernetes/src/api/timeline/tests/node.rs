@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pods_api_base::wire::annotations::{CONFIG_HASH, CONFIG_SEEN, CONFIG_SOURCE};
 use pods_api_core::pod::status::testing::view;
 use pods_api_core::pod::{IdentityRank, KubeletIdentity, PodUid, RuntimeState, SourceId, SourcePod};
 use pods_api_proto::k8s::io::api::core::v1;
 use pods_api_proto::k8s::io::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use pods_api_wire::annotations::{CONFIG_HASH, CONFIG_SEEN, CONFIG_SOURCE};
 use prost::Message as _;
 
 /// One life of a pod.

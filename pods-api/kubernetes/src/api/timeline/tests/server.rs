@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pods_api_base::wire::Mask;
 use pods_api_core::pod::{
     ArcCell, ByteMeter, ChangeKind, Now, Record, Revision, Snapshot, SourcePod, StoreConfig, StoreWriter,
     Update,
 };
+use pods_api_wire::Mask;
 
 use crate::api::timeline::{PodTimeline, Recorder};
 
