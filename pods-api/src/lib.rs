@@ -9,7 +9,8 @@
 //! | Crate | Has | Uses |
 //! |---|---|---|
 //! | [`pods_api_cli`] | The commands that ask a server | The core |
-//! | [`pods_api_kubernetes`] | The Kubernetes API, and the proxy for moved agents | The core |
+//! | [`pods_api_proxy`] | The proxy for moved agents | The Kubernetes API |
+//! | [`pods_api_kubernetes`] | The Kubernetes API, at a socket and over TLS | The core |
 //! | [`pods_api_sources`] | The API server, the kubelet, the manifests, the container runtime and the kernel | The core |
 //! | [`pods_api_core`] | The store of pods, watches, access rules and the gRPC API | The three below |
 //! | [`pods_api_wire`] | Pods as protobuf, JSON and YAML, and field masks | |

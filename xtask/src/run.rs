@@ -30,7 +30,7 @@ use crate::shell::{bold, cargo, in_root, root, run, say, target};
 
 /// Gives the crates of the server the features that they have in the tests, so that both share one build.
 pub(crate) const TEST_FEATURES: &str = "--features=tokio/test-util,\
-    pods-api-cli/testing,pods-api-core/testing,pods-api-kubernetes/testing";
+    pods-api-cli/testing,pods-api-core/testing,pods-api-kubernetes/testing,pods-api-proxy/testing";
 
 /// The manifest that the user can edit.
 const MANIFEST: &str = "examples/manifests/web-with-sidecar.yaml";

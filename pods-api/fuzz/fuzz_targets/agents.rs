@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pods_api_kubernetes::proxy::fuzzing::{apply_events, route_request};
+use pods_api_proxy::fuzzing::{apply_events, route_request};
 
 fuzz_target!(|data: &[u8]| {
     route_request(&String::from_utf8_lossy(data));

@@ -12,7 +12,7 @@ use pods_api_core::apiserver::credentials::{
 use pods_api_core::apiserver::{Connect, ConnectError, HealthMonitor};
 use pods_api_core::pod::{ArcCell, NodeName, SourceId};
 use pods_api_core::state::SavedPods;
-use pods_api_kubernetes::api::tokens::{ApiServerConnection, Authenticator};
+use pods_api_kubernetes::tokens::{ApiServerConnection, Authenticator};
 use pods_api_process::causes::with_causes;
 use pods_api_process::lock;
 use tokio::runtime::Handle;

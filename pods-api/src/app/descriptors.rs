@@ -2,7 +2,7 @@
 //! needs to read manifests and to connect to its sources.
 
 use pods_api_core::access::{ResourceLimits, Shares};
-use pods_api_kubernetes::api::max_new_connections;
+use pods_api_kubernetes::max_new_connections;
 use pods_api_net::transport::MAX_UNREAD_SOCKETS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use pods_api_cli::EXIT_USAGE;
 use pods_api_core::apiserver::credentials::{CredentialsError, NodeNameError};
 use pods_api_core::pod::NodeName;
-use pods_api_kubernetes::api::CertificateError;
+use pods_api_kubernetes::CertificateError;
 use pods_api_net::transport::{BindError, StartError};
 use pods_api_sources::kernel::EbpfUnavailable;
 

@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use pods_api_core::service::{CheckState, ReadinessCheck, Service};
 use pods_api_core::state::AUTHORITY_DIRECTORY;
-use pods_api_kubernetes::api::{
-    CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline,
-};
-use pods_api_kubernetes::proxy::AgentProxy;
+use pods_api_kubernetes::{CertificateAuthority, ClientFiles, KubernetesServer, NetworkAddress, PodTimeline};
 use pods_api_net::tcp_port::TcpPort;
 use pods_api_process::causes::with_causes;
+use pods_api_proxy::AgentProxy;
 
 use super::AppError;
 use super::api_server::ApiServerAccess;

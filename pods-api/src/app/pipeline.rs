@@ -9,7 +9,7 @@ use pods_api_core::pod::{ArcCell, ByteMeter, PodStore, Revision, StoreConfig, St
 use pods_api_core::service::OpenLists;
 use pods_api_core::state::{RevisionMark, SaverWaker};
 use pods_api_core::watch::Hub;
-use pods_api_kubernetes::api::PodTimeline;
+use pods_api_kubernetes::PodTimeline;
 use pods_api_process::lock;
 use pods_api_sources::kernel::{KernelConfig, KernelPrograms, KernelThread, KernelView, MemoryCgroup};
 

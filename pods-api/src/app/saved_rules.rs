@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use pods_api_core::access::{Entries, Policy, Rule, Subject};
 use pods_api_core::state::BackgroundFile;
-use pods_api_kubernetes::api::network::update_file;
+use pods_api_kubernetes::network::update_file;
 
 use crate::config::Config;
 

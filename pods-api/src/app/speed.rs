@@ -5,7 +5,7 @@
 use pods_api_core::grpc::RequestCounters;
 use pods_api_core::pod::StoreStats;
 use pods_api_core::service::{CheckState, ReadinessCheck};
-use pods_api_kubernetes::api::KubernetesRequestCounters;
+use pods_api_kubernetes::KubernetesRequestCounters;
 use pods_api_process::histogram::RecordedDurations;
 
 /// Returns the check, with a line for each kind of call that has occurred, one for exits, and then `advice`.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pods_api_core::access::Shares;
-use pods_api_kubernetes::api::NetworkAddress;
+use pods_api_kubernetes::NetworkAddress;
 use pods_api_net::transport::ReactorResources;
 use pods_api_process::blocking::Blocking;
 use pods_api_process::supervisor;

@@ -172,7 +172,7 @@ fn each_check_and_alert_has_a_row() {
         r#"(check\(|name: )"[a-z/]+""#,
         "pods-api/src/app",
         "pods-api/cli/src/doctor",
-        "pods-api/kubernetes/src/proxy/report.rs",
+        "pods-api/proxy/src/report.rs",
     ]);
     for name in found.lines().filter_map(|line| line.split('"').nth(1)) {
         assert!(CHECKS.iter().any(|(check, ..)| *check == name), "the check {name} has no row");

@@ -12,7 +12,7 @@ use axum::extract::{Query, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
-use pods_api_kubernetes::api::tokens::testing::{TokenApiServer, TokenIssuer};
+use pods_api_kubernetes::tokens::testing::{TokenApiServer, TokenIssuer};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;

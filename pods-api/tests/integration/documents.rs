@@ -7,13 +7,14 @@ use crate::harness::{BINARY, root, succeed};
 use crate::support::documents::{expect_generated, read};
 
 /// The source files of each crate of the server.
-pub(crate) const SOURCE_DIRECTORIES: [&str; 8] = [
+pub(crate) const SOURCE_DIRECTORIES: [&str; 9] = [
     "pods-api/process/src",
     "pods-api/net/src",
     "pods-api/wire/src",
     "pods-api/core/src",
     "pods-api/sources/src",
     "pods-api/kubernetes/src",
+    "pods-api/proxy/src",
     "pods-api/cli/src",
     "pods-api/src",
 ];

@@ -16,13 +16,14 @@ use crate::shell::exit_code;
 const WAITING_TESTS: usize = 4;
 
 /// The packages whose unit tests are quick.
-pub(crate) const PACKAGES: [&str; 12] = [
+pub(crate) const PACKAGES: [&str; 13] = [
     "pods-api",
     "pods-api-cli",
     "pods-api-core",
     "pods-api-kubernetes",
     "pods-api-net",
     "pods-api-process",
+    "pods-api-proxy",
     "pods-api-sources",
     "pods-api-wire",
     "pods-api-client",

@@ -10,7 +10,7 @@
 //! | `sources/apiserver` | The CA and the Node, on each connection | Lists the pods, and tells all others through [`ClusterFacts`](super::ClusterFacts) |
 //! | `objects` | The Node or `kube-system`, in each list and before a watch resumes | Lists again, and forgets the deleted objects |
 //! | `objects/pod_namespaces` | `kube-system`, with each read | Drops the answer |
-//! | `kubernetes/api/tokens` | The Node, also that of the last run | Replaces the keys and the accepted tokens |
+//! | `kubernetes/tokens` | The Node, also that of the last run | Replaces the keys and the accepted tokens |
 //!
 //! So the server follows the node into its next cluster by itself. When the new cluster answers, the server
 //! replaces the Node, the namespaces and the keys that verify tokens. Between the end of its watch at the

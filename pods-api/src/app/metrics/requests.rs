@@ -6,8 +6,8 @@ use std::fmt;
 use pods_api_core::access::{Resource, Scope};
 use pods_api_core::grpc::{Api, Method, RequestCounters};
 use pods_api_core::service::{RefusalLog, RefusalReason, Service};
-use pods_api_kubernetes::api::KubernetesRequestCounters;
-use pods_api_kubernetes::proxy::{AgentProxy, AnswerPlace};
+use pods_api_kubernetes::KubernetesRequestCounters;
+use pods_api_proxy::{AgentProxy, AnswerPlace};
 
 use super::Scrape;
 

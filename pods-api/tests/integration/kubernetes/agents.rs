@@ -15,7 +15,7 @@ use std::fs;
 use std::io::Write as _;
 
 use pods_api_fake_apiserver::{FakeApiServer, TARGET_HEADER, TlsListener};
-use pods_api_kubernetes::api::tokens::testing::TokenIssuer;
+use pods_api_kubernetes::tokens::testing::TokenIssuer;
 use pods_api_proto::podsapi::v1::ObjectKind;
 use pods_api_proto::podsapi::v1::kind_status::State;
 use pods_api_wire::{encode_pod, parse_json};

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
-use pods_api_kubernetes::api::tokens::testing::TokenIssuer;
+use pods_api_kubernetes::tokens::testing::TokenIssuer;
 use rustix::process::geteuid;
 use serde_json::json;
 use tonic::Code;

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube_client::config::{KubeConfigOptions, Kubeconfig};
 use kube_client::core::params::ListParams;
 use kube_client::{Api, Client, Config};
-use pods_api_kubernetes::api::tokens::testing::{TokenApiServer, TokenIssuer};
+use pods_api_kubernetes::tokens::testing::{TokenApiServer, TokenIssuer};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde_json::json;

@@ -108,7 +108,7 @@ fn inject_moves_agents_on_the_oldest_kubernetes() {
     let agents = &[&PROMETHEUS, &FLUENTD, &VECTOR, &MANAGER, &KUBECTL];
     let Some(mut cluster) = Cluster::start(Version::Oldest, agents) else { return };
     // Even the most detailed log of the code that handles requests must have no token.
-    let log = r#"extraArgs=["--log=info,pods_api_core::grpc=trace,pods_api_kubernetes=trace,hyper=trace,kube=trace"]"#;
+    let log = r#"extraArgs=["--log=info,pods_api_core::grpc=trace,pods_api_kubernetes=trace,pods_api_proxy=trace,hyper=trace,kube=trace"]"#;
     helm(&cluster, "install", &["--set", "agents.enabled=true", "--set-json", log]);
     helm(
         &cluster,

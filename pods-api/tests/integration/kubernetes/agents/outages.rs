@@ -1,4 +1,4 @@
-//! Agents while the API server is away. `proxy::tests` has the cases that depend on time.
+//! Agents while the API server is away. `proxy/tests` has the cases that depend on time.
 
 use std::collections::BTreeSet;
 
