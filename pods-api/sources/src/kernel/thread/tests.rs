@@ -7,6 +7,7 @@ use pods_api_process::testing::eventually;
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::*;
+use crate::kernel::scan::Directory;
 
 /// A `kernel` thread that uses a directory tree instead of a mounted hierarchy.
 struct Fixture {
