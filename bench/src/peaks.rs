@@ -50,7 +50,7 @@ pub(crate) struct PeakOptions {
 }
 
 /// The sources of a node, and the directory with their files and those of its servers.
-struct MeasuredNode<'a> {
+struct PeakNode<'a> {
     setup: &'a ExperimentSetup,
     pods: usize,
     sources: SimulatedSources,
@@ -76,7 +76,7 @@ pub(crate) fn peaks(options: &PeakOptions, setup: &ExperimentSetup) -> anyhow::R
 
 fn measure(row: &str, plan: PodPlan, figures: &mut Figures, setup: &ExperimentSetup) -> anyhow::Result<()> {
     setup.step(&format!("{row}: first start"))?;
-    let node = MeasuredNode::new(plan, setup)?;
+    let node = PeakNode::new(plan, setup)?;
     let first = node.start_server(ServerCgroups::default())?;
     let first_start = node.peak_after_lists(&first, 1)?;
     figures.add(row, "pods", Unit::Bytes, first.metric("pods_api_pod_bytes ")?);
@@ -123,7 +123,7 @@ fn measure(row: &str, plan: PodPlan, figures: &mut Figures, setup: &ExperimentSe
     Ok(())
 }
 
-impl<'a> MeasuredNode<'a> {
+impl<'a> PeakNode<'a> {
     fn new(plan: PodPlan, setup: &'a ExperimentSetup) -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new().prefix("pods-bench-").tempdir()?;
         let path = directory.path();

@@ -42,7 +42,7 @@ const EXPERIMENTS: [(&str, bool); 18] = [
 
 /// The arguments of `cargo xtask bench`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct BenchArguments {
     /// Experiments to run. Results of the others from the same day are kept [default: all].
     #[arg(value_parser = EXPERIMENTS.map(|(name, _)| name))]
     experiments: Vec<String>,
@@ -61,7 +61,7 @@ pub(crate) struct Arguments {
 
 /// Runs the experiments and prints a report. Fails if an experiment fails, or if the report shows a
 /// regression.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &BenchArguments) -> Result<ExitCode> {
     let is_root = rustix::process::geteuid().is_root();
     let is_wanted = |name: &'static str| {
         arguments.experiments.is_empty() || arguments.experiments.iter().any(|wanted| wanted == name)

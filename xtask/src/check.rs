@@ -37,14 +37,14 @@ const FUZZ: &str = "--manifest-path=pods-api/fuzz/Cargo.toml";
 
 /// The arguments of `cargo xtask check`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct CheckArguments {
     /// Check only formatting and lints, not the dependencies.
     #[arg(long)]
     lints: bool,
 }
 
 /// Runs `cargo xtask check`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &CheckArguments) -> Result<ExitCode> {
     setup::ensure(if arguments.lints { Purpose::Lints } else { Purpose::Check })?;
     // Run all stages even if one fails, so that one run shows every failure.
     let mut stages = vec![

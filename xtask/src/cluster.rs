@@ -33,7 +33,7 @@ const KUBELET_DELAY: &str = "after a long stop, the kubelet can take a minute or
 /// The arguments of `cargo xtask cluster`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Arguments {
+pub(crate) struct ClusterArguments {
     #[command(subcommand)]
     action: Option<NodeAction>,
     /// Run this pods-api binary instead of building one.
@@ -67,7 +67,7 @@ enum NodeAction {
 }
 
 /// Runs `cargo xtask cluster`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &ClusterArguments) -> Result<ExitCode> {
     match &arguments.action {
         None => run_node(arguments)?,
         Some(NodeAction::Run { command }) => {
@@ -105,7 +105,7 @@ pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 /// Starts the node with example pods, and removes it after Ctrl-C.
-fn run_node(arguments: &Arguments) -> Result<()> {
+fn run_node(arguments: &ClusterArguments) -> Result<()> {
     if TestNode::running().is_ok() {
         bail!(
             "a node is running on this machine already: use it with `cargo xtask cluster run`, or end it where it was \

@@ -20,7 +20,7 @@ const READ_MANIFESTS: [&str; 4] = ["inject", "json_text", "manifest", "yaml_text
 
 /// The arguments of `cargo xtask fuzz`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct FuzzArguments {
     /// Targets to run [default: all].
     targets: Vec<String>,
     /// Seconds for each target.
@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
 }
 
 /// Runs `cargo xtask fuzz`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &FuzzArguments) -> Result<ExitCode> {
     run(&arguments.targets, arguments.seconds).map(|()| ExitCode::SUCCESS)
 }
 

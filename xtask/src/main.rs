@@ -43,39 +43,39 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Installs the tools that a command needs. The other commands do this themselves.
-    Setup(setup::Arguments),
+    Setup(setup::SetupArguments),
     /// Serves a recording of a node and a manifest that you can edit, and shows the changes of the pods.
-    Run(run::Arguments),
+    Run(run::RunArguments),
     /// Runs pods-api on a real Kubernetes node, to try it by hand.
-    Cluster(cluster::Arguments),
+    Cluster(cluster::ClusterArguments),
     /// Runs every test.
-    Test(test::Arguments),
+    Test(test::TestArguments),
     /// Tests the upgrade from the last release, and the rollback to it. Builds that release first.
     Upgrade,
     /// Checks on a real node with random faults that no client has a wrong pod, and that the server does not
     /// grow.
-    Soak(soak::Arguments),
+    Soak(soak::SoakArguments),
     /// Checks formatting, lints and dependencies.
-    Check(check::Arguments),
+    Check(check::CheckArguments),
     /// Updates the schema of a pod from a version of k8s.io/api.
-    Schema(schema::Arguments),
+    Schema(schema::SchemaArguments),
     /// Runs the tests of the eBPF programs on other kernels, in virtual machines.
-    Vm(vm::Arguments),
+    Vm(vm::VmArguments),
     /// Runs the fuzz targets: parsers of untrusted bytes with random input.
-    Fuzz(fuzz::Arguments),
+    Fuzz(fuzz::FuzzArguments),
     /// Compares pods-api with other servers and checks its performance budgets.
-    Bench(bench::Arguments),
+    Bench(bench::BenchArguments),
     /// Creates a container image, as an archive that needs no registry.
     ///
     /// Without git, set PODS_API_BUILD_COMMIT to the commit that `pods-api version` should show. With
     /// PODS_API_BUILD_EBPF=PATH, the image has that eBPF object, and the build needs no compiler for BPF.
-    Image(package::Arguments),
+    Image(package::PackageArguments),
     /// Creates a Debian package.
-    Deb(package::Arguments),
+    Deb(package::PackageArguments),
     /// Writes the files of a release, and tests them.
-    Release(release::Arguments),
+    Release(release::ReleaseArguments),
     /// Pushes the image and the chart of a release to an OCI registry.
-    Publish(package::publish::Arguments),
+    Publish(package::publish::PublishArguments),
 }
 
 fn main() -> ExitCode {

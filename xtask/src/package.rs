@@ -34,7 +34,7 @@ const SUMS: &str = "SHA256SUMS";
 #[derive(Args)]
 // The arguments of `cargo xtask release` contain these, and would have a group of the same name.
 #[group(skip)]
-pub(crate) struct Arguments {
+pub(crate) struct PackageArguments {
     /// Create the files for this architecture [default: that of this machine]. With amd64,arm64, one image
     /// has both.
     #[arg(long, value_parser = ["amd64", "arm64"], value_delimiter = ',')]
@@ -54,7 +54,7 @@ struct Program {
     file: NamedTempFile,
 }
 
-impl Arguments {
+impl PackageArguments {
     fn directory(&self) -> PathBuf {
         self.output.clone().unwrap_or_else(|| target().join("packages"))
     }
@@ -89,14 +89,14 @@ impl Arguments {
 }
 
 /// Runs `cargo xtask image`.
-pub(crate) fn execute_image(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute_image(arguments: &PackageArguments) -> Result<ExitCode> {
     let (programs, output) = prepare(arguments, "release")?;
     report(&image::create(&programs, &output)?)?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Runs `cargo xtask deb`.
-pub(crate) fn execute_deb(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute_deb(arguments: &PackageArguments) -> Result<ExitCode> {
     let (programs, output) = prepare(arguments, "release")?;
     for program in programs {
         report(&deb::create(&program.platform, &program.file, &output, "xz")?)?;
@@ -105,7 +105,7 @@ pub(crate) fn execute_deb(arguments: &Arguments) -> Result<ExitCode> {
 }
 
 /// Creates all files of a release, and `SHA256SUMS` for them.
-pub(crate) fn create_all(arguments: &Arguments) -> Result<()> {
+pub(crate) fn create_all(arguments: &PackageArguments) -> Result<()> {
     setup::ensure(Purpose::Release)?;
     let list = arguments.directory().join(SUMS);
     // After a failure, older files must not pass for the new ones.
@@ -153,7 +153,7 @@ fn create_bench(platform: &Platform, output: &Path) -> Result<PathBuf> {
 
 /// Builds the programs unless the arguments name them. Returns them and the directory for the files, into
 /// which it writes their debug symbols.
-fn prepare(arguments: &Arguments, profile: &str) -> Result<(Vec<Program>, PathBuf)> {
+fn prepare(arguments: &PackageArguments, profile: &str) -> Result<(Vec<Program>, PathBuf)> {
     // A missing tool must not be noticed only after the first build.
     let platforms =
         arguments.targets()?.into_iter().map(|(name, binary)| Ok((Platform::prepare(name)?, binary)));
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     fn targets(arch: &[&str], binary: &[&str]) -> Result<String, String> {
-        let arguments = Arguments {
+        let arguments = PackageArguments {
             arch: arch.iter().map(|name| (*name).to_owned()).collect(),
             binary: binary.iter().map(PathBuf::from).collect(),
             output: None,

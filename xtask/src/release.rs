@@ -25,7 +25,7 @@ use crate::{check, fuzz, package, test, upgrade, vm};
 
 /// The arguments of `cargo xtask release`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct ReleaseArguments {
     /// Run only these steps, for example after a failure. A step that cannot run then fails.
     #[arg(long, value_enum, value_delimiter = ',', value_name = "STEP")]
     only: Vec<Step>,
@@ -33,7 +33,7 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with = "only")]
     scheduled: bool,
     #[command(flatten)]
-    package: package::Arguments,
+    package: package::PackageArguments,
 }
 
 /// The steps, in their order.
@@ -95,7 +95,7 @@ enum Outcome {
 }
 
 /// Runs `cargo xtask release`.
-pub(crate) fn execute(arguments: &Arguments) -> ExitCode {
+pub(crate) fn execute(arguments: &ReleaseArguments) -> ExitCode {
     let (summary, code) = std::thread::scope(|scope| {
         // The optimised builds leave cores idle, so the tests compile beside them. A step repeats and reports
         // what fails here.
@@ -144,7 +144,7 @@ fn run_steps(
 }
 
 impl Step {
-    fn run(self, package: &package::Arguments) -> Result<Outcome> {
+    fn run(self, package: &package::PackageArguments) -> Result<Outcome> {
         match self {
             Self::Advisories => return check_advisories(),
             Self::Upgrade

@@ -44,7 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The arguments of `cargo xtask run`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct RunArguments {
     /// Print the pods once and exit, instead of showing changes until Ctrl-C.
     #[arg(long)]
     once: bool,
@@ -57,7 +57,7 @@ pub(crate) struct Arguments {
 }
 
 /// Runs `cargo xtask run`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &RunArguments) -> Result<ExitCode> {
     if arguments.record {
         return record::record().map(|()| ExitCode::SUCCESS);
     }

@@ -30,13 +30,13 @@ const LEAVES: [&str; 4] = ["FieldsV1", "IntOrString", "Quantity", "Time"];
 
 /// The arguments of `cargo xtask schema`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct SchemaArguments {
     /// The version of k8s.io/api, such as v0.38.0 for Kubernetes 1.38 [default: that of the current schema].
     version: Option<String>,
 }
 
 /// Runs `cargo xtask schema`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<()> {
+pub(crate) fn execute(arguments: &SchemaArguments) -> Result<()> {
     setup::ensure(Purpose::Lints)?;
     let changed = changed_files(arguments.version.as_deref())?;
     for (path, text) in &changed {

@@ -28,7 +28,7 @@ pub(crate) const FORBIDDEN: &str = "XTASK_SETUP_FORBIDDEN";
 
 /// The arguments of `cargo xtask setup`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct SetupArguments {
     /// The command to prepare for.
     #[arg(long = "for", value_enum, default_value_t = Purpose::Test)]
     purpose: Purpose,
@@ -85,7 +85,7 @@ pub(crate) enum Purpose {
 }
 
 /// Runs `cargo xtask setup`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &SetupArguments) -> Result<ExitCode> {
     ensure(arguments.purpose)?;
     say("all prerequisites are installed");
     Ok(ExitCode::SUCCESS)

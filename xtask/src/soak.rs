@@ -10,7 +10,7 @@ use crate::shell::{cargo, exit_code, in_root, run, status, target};
 
 /// The arguments of `cargo xtask soak`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct SoakArguments {
     /// For how long new faults begin. From 20 on, memory and descriptors must be flat in the second half.
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=10_080))]
     minutes: u32,
@@ -23,7 +23,7 @@ pub(crate) struct Arguments {
 }
 
 /// Runs `cargo xtask soak`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &SoakArguments) -> Result<ExitCode> {
     setup::ensure(Purpose::Cluster)?;
     // The build of the tests, because it checks its assertions.
     run(cargo().args(["build", "--workspace", "--tests"]))?;

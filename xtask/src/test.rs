@@ -40,7 +40,7 @@ pub(crate) const IMAGE_VARIABLE: &str = "PODS_API_TEST_IMAGE";
 
 /// The arguments of `cargo xtask test`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct TestArguments {
     /// Run only the tests that need no containers, eBPF, virtual machines or other languages.
     #[arg(long, conflicts_with = "runtimes")]
     quick: bool,
@@ -67,7 +67,7 @@ enum Runtimes {
 }
 
 /// Runs `cargo xtask test`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &TestArguments) -> Result<ExitCode> {
     if arguments.quick {
         return quick::run(&arguments.nextest);
     }

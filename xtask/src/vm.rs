@@ -29,7 +29,7 @@ use crate::test;
 
 /// The arguments of `cargo xtask vm`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct VmArguments {
     /// Run the tests of the eBPF programs on these kernels [default: all].
     #[arg(long = "kernel", value_enum)]
     kernels: Vec<Kernel>,
@@ -78,7 +78,7 @@ pub(crate) enum MachineTest {
 }
 
 /// Runs `cargo xtask vm`.
-pub(crate) fn execute(arguments: &Arguments) -> Result<ExitCode> {
+pub(crate) fn execute(arguments: &VmArguments) -> Result<ExitCode> {
     if let Some(filterset) = &arguments.ordinary {
         return test::run_on_ordinary_machine(filterset.as_deref()).map(|()| ExitCode::SUCCESS);
     }

@@ -27,7 +27,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::json;
 
 use super::go_client::GoClient;
-use super::tracer::Tracer;
+use super::tracer::GoTracer;
 use crate::load::EventWatch;
 use crate::report::{Figures, PODS_API};
 use crate::setup::ExperimentSetup;
@@ -47,7 +47,7 @@ pub(super) fn first_sight(
     count: usize,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<[Figures; 2]> {
-    let tracer = Tracer::start(node, client)?;
+    let tracer = GoTracer::start(node, client)?;
     let mut starts = HashMap::new();
     mknodat(CWD, node.path(FIFO), FileType::Fifo, Mode::RWXU, 0)?;
     // With a writer of its own, the FIFO has no end.

@@ -40,10 +40,10 @@ struct LargeCluster<'a> {
 }
 
 /// Refuses each fourth request for namespaces. It ends on drop.
-struct Relay(Child);
+struct RefusingRelay(Child);
 
 #[derive(serde::Deserialize)]
-struct InformerSync {
+struct NamespaceInformerSync {
     micros: f64,
     namespaces: usize,
 }
@@ -107,15 +107,16 @@ impl LargeCluster<'_> {
     }
 
     fn sync_informer(&self, kubeconfig: &str) -> anyhow::Result<f64> {
-        let sync: InformerSync = serde_json::from_slice(&output(&mut self.command(kubeconfig)?)?)?;
+        let sync: NamespaceInformerSync = serde_json::from_slice(&output(&mut self.command(kubeconfig)?)?)?;
         ensure!(sync.namespaces > self.namespaces, "the informer has only {} namespaces", sync.namespaces);
         Ok(sync.micros)
     }
 
     /// Starts the relay, and writes its address into [`RELAY_KUBECONFIG`].
-    fn start_relay(&self) -> anyhow::Result<Relay> {
+    fn start_relay(&self) -> anyhow::Result<RefusingRelay> {
         let mut command = self.command(AT_API_SERVER[1])?;
-        let mut relay = Relay(command.arg("--relay").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
+        let mut relay =
+            RefusingRelay(command.arg("--relay").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
         let address = BufReader::new(relay.0.stdout.as_mut().expect("it is a pipe")).lines().next();
         let kubeconfig = json!({
             "clusters": [{"name": "c", "cluster": {"server": address.context("the relay has ended")??}}],
@@ -134,7 +135,7 @@ impl LargeCluster<'_> {
     }
 }
 
-impl Drop for Relay {
+impl Drop for RefusingRelay {
     fn drop(&mut self) {
         stop_child(&mut self.0, Duration::ZERO);
     }

@@ -12,7 +12,7 @@ use super::OUR_SOCKET;
 use super::go_client::{AT_API_SERVER, GoCaller, GoClient};
 use crate::report::Figures;
 
-pub(super) struct Tracer(GoCaller);
+pub(super) struct GoTracer(GoCaller);
 
 /// See `bench/caches/tracer.go`.
 #[derive(serde::Deserialize)]
@@ -25,7 +25,7 @@ struct TracedContainer {
     allocations: f64,
 }
 
-impl Tracer {
+impl GoTracer {
     /// Returns when both caches have synced.
     pub(super) fn start(node: &TestNode, client: &GoClient) -> anyhow::Result<Self> {
         let mut caller = client.caller(node, "trace", &[AT_API_SERVER, ["--socket", OUR_SOCKET]].concat())?;

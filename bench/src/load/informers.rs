@@ -22,10 +22,10 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Informers, each with a connection of its own.
 pub(crate) struct Informers {
     runtime: Runtime,
-    all: Vec<Informer>,
+    all: Vec<RunningInformer>,
 }
 
-struct Informer {
+struct RunningInformer {
     stream: BufReader<UnixStream>,
     framing: Framing,
     event: Vec<u8>,
@@ -47,7 +47,7 @@ impl Informers {
         let connect = async || {
             let mut all = Vec::new();
             for _ in 0..count {
-                all.push(Informer::connect(socket).await?);
+                all.push(RunningInformer::connect(socket).await?);
             }
             anyhow::Ok(all)
         };
@@ -80,7 +80,7 @@ impl Informers {
     }
 }
 
-impl Informer {
+impl RunningInformer {
     async fn connect(socket: &Path) -> anyhow::Result<Self> {
         let mut stream = BufReader::new(UnixStream::connect(socket).await?);
         stream.write_all(REQUEST.as_bytes()).await?;

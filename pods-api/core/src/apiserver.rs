@@ -1,7 +1,7 @@
 //! Talks to the API server with the credentials of pods-api.
 //!
 //! [`credentials`] creates the one client of the process, and [`Requests`] sends its requests. [`Reflector`]
-//! lists and watches a collection. [`Verdict`] and [`Health`] classify the answers, [`Failure`] says what
+//! lists and watches a collection. [`ResponseClass`] and [`Health`] classify the answers, [`Failure`] says what
 //! the end of an attempt means, and [`HealthMonitor`] knows the current health.
 
 pub mod clock;
@@ -24,13 +24,13 @@ mod retry;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use collection::{Collection, Object, Resource};
+pub use collection::{ApiResource, Collection, Object};
 pub use error::{ApiServerError, ConnectError, RestartReason};
 pub use event_splitter::EventSplitter;
 pub use failure::Failure;
 pub(crate) use failure::FailureClassifier;
-pub use health::{Availability, Health, Verdict, retry_after};
-pub use identity::{IMPERSONATION_ADVICE, Identity};
+pub use health::{Availability, Health, ResponseClass, retry_after};
+pub use identity::{ApiUser, IMPERSONATION_ADVICE};
 pub use monitor::{HealthMonitor, SLOW_RESPONSE};
 pub use reflector::{Event, Reflector};
 pub use request::{Connect, Requests, USER_AGENT, encode};

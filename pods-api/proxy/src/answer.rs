@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
-use pods_api_core::apiserver::{Health, SLOW_RESPONSE, Verdict};
+use pods_api_core::apiserver::{Health, ResponseClass, SLOW_RESPONSE};
 use pods_api_core::service::{CallKind, Caller};
 use tokio::time::{Instant, sleep};
 
@@ -245,7 +245,7 @@ impl Exchange<'_> {
         };
 
         // The verdict is `None` if there is no response.
-        let verdict = answer.as_ref().ok().map(|response| Verdict::of(response.status()));
+        let verdict = answer.as_ref().ok().map(|response| ResponseClass::of(response.status()));
         // An answer of pods-api itself, such as that of a rate limit, is final.
         let was_forwarded = self.place == AnswerPlace::Forwarded;
         if was_forwarded && self.falls_back(plan.fallback, verdict).await {
@@ -260,15 +260,15 @@ impl Exchange<'_> {
 
     /// Whether the cache answers after a forwarded request has had this result. `verdict` is `None` if the
     /// request has ended without a response.
-    async fn falls_back(&self, fallback: Fallback, verdict: Option<Verdict>) -> bool {
+    async fn falls_back(&self, fallback: Fallback, verdict: Option<ResponseClass>) -> bool {
         let api_server = &self.proxy.api_server;
         match (fallback, verdict) {
-            (Fallback::Never, _) | (_, Some(Verdict::Answered)) => false,
+            (Fallback::Never, _) | (_, Some(ResponseClass::Answered)) => false,
             // An API server that starts denies everything.
-            (_, Some(Verdict::Denied)) => api_server.recent_health().await == Health::Starting,
+            (_, Some(ResponseClass::Denied)) => api_server.recent_health().await == Health::Starting,
             (Fallback::IfUnanswered, _) => true,
-            (Fallback::IfUnhealthy, Some(Verdict::Throttled)) => false,
-            (Fallback::IfUnhealthy, Some(Verdict::Failed)) => {
+            (Fallback::IfUnhealthy, Some(ResponseClass::Throttled)) => false,
+            (Fallback::IfUnhealthy, Some(ResponseClass::Failed)) => {
                 api_server.recent_health().await != Health::Ready
             }
             (Fallback::IfUnhealthy, None) => api_server.check().await != Health::Ready,

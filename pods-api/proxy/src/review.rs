@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use http::{Request, StatusCode};
-use pods_api_core::apiserver::{Backoff, Health, SLOW_RESPONSE, Verdict, retry_after};
+use pods_api_core::apiserver::{Backoff, Health, ResponseClass, SLOW_RESPONSE, retry_after};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -222,7 +222,7 @@ impl AgentProxy {
         if head.status == StatusCode::UNAUTHORIZED {
             return Err(ReviewError::TokenRejected);
         }
-        if matches!(Verdict::of(head.status), Verdict::Throttled | Verdict::Failed) {
+        if matches!(ResponseClass::of(head.status), ResponseClass::Throttled | ResponseClass::Failed) {
             self.pause_reviews(reviews, sent_at, retry_after(&head.headers));
             return Err(failed(format!("the API server answers {}", head.status)));
         }

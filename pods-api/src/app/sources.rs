@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use pods_api_core::apiserver::Identity;
+use pods_api_core::apiserver::ApiUser;
 use pods_api_core::pod::{ArcCell, PodStore, SourceId, SourcePod, Update, WatchExits};
 use pods_api_core::sizing::memory::ListLimit;
 use pods_api_core::state::{SaveReport, SaveTrigger, SavedPods, StateSaver, UnsavedPods};
@@ -264,7 +264,7 @@ fn start_api_server(
         readings: store.node_readings.clone(),
     });
     let api_config = ApiServerConfig {
-        identity: Identity::on(&node.name, config.impersonates_node),
+        identity: ApiUser::on(&node.name, config.impersonates_node),
         served: store.snapshots(),
         pool: node.pool,
         saved_pods: node.saved_pods,

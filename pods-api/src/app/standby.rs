@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pods_api_core::access::Policy;
-use pods_api_core::apiserver::Identity;
+use pods_api_core::apiserver::ApiUser;
 use pods_api_core::state::{self, AUTHORITY_DIRECTORY};
 use pods_api_kubernetes::CertificateAuthority;
 use pods_api_kubernetes::network::StandbyConnections;
@@ -105,7 +105,7 @@ pub(super) async fn run(config: &Config, log: &LogOutput, unknown: &[String]) ->
         tracing::warn!(arguments = ?unknown, "ignored unknown arguments; the server does not start with them");
     }
 
-    let identity = Identity::on(&node.name, config.impersonates_node);
+    let identity = ApiUser::on(&node.name, config.impersonates_node);
     let status = Arc::new(StandbyStatus::new(identity.clone()));
     let admin_port = config.admin.map(admin::Port::new);
     if let Some(port) = &admin_port {

@@ -13,7 +13,7 @@ use crate::shell::{in_root, read_output, run, say, succeeds, target};
 
 /// The arguments of `cargo xtask publish`.
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct PublishArguments {
     /// Such as registry.example/team. The image goes to pods-api below it, and the chart to charts/pods-api.
     registry: String,
     /// The files of `cargo xtask release` [default: target/packages].
@@ -25,7 +25,7 @@ pub(crate) struct Arguments {
 }
 
 /// Compares both before it pushes either. The chart comes last, so that it never names a missing image.
-pub(crate) fn execute(arguments: &Arguments) -> Result<()> {
+pub(crate) fn execute(arguments: &PublishArguments) -> Result<()> {
     let registry = arguments.registry.trim_start_matches("oci://").trim_end_matches('/');
     // skopeo would send a name without a host to its default registry.
     let host = registry.split('/').next().filter(|host| host.contains(['.', ':']) && !host.ends_with(':'));

@@ -13,8 +13,8 @@ use self::page_splitter::PageSplitter;
 use super::request::{ACCEPT_JSON, ACCEPT_PROTOBUF, RESPONSE_TIMEOUT, ResponseBody};
 use super::response::{ListPage, read_event, read_page};
 use super::{
-    ApiServerError, Backoff, EventSplitter, Identity, MalformedResponse, MediaType, Requests,
-    ResourceVersion, WatchEvent, encode,
+    ApiServerError, ApiUser, Backoff, EventSplitter, MalformedResponse, MediaType, Requests, ResourceVersion,
+    WatchEvent, encode,
 };
 
 /// How long a watch may be silent. The API server sends a bookmark each minute, but after a restart only once
@@ -37,13 +37,13 @@ type Decode<T> = Box<dyn Fn(MediaType, &Bytes) -> Result<Option<T>, MalformedRes
 
 /// The resources that pods-api lists and watches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Resource {
+pub enum ApiResource {
     Pods,
     Nodes,
     Namespaces,
 }
 
-impl Resource {
+impl ApiResource {
     /// The name in paths and in RBAC rules.
     fn as_str(self) -> &'static str {
         match self {
@@ -56,8 +56,8 @@ impl Resource {
 
 /// The objects of one resource that a field selector selects.
 pub struct Collection<T> {
-    pub resource: Resource,
-    pub identity: Identity,
+    pub resource: ApiResource,
+    pub identity: ApiUser,
     pub list_limit: ListLimit,
     /// The value of the selector: the node of pods, or the name of another object. `None` for all objects.
     pub selected: Option<String>,
@@ -117,14 +117,14 @@ impl<T: Object> Collection<T> {
             Freshness::NotOlderThan(_) => format!("resourceVersionMatch=NotOlderThan{version_query}"),
             // Each node asks for this list. From Kubernetes 1.31 on, the cache answers it, but before 1.34
             // all pages after the first would come from etcd.
-            Freshness::Latest if self.resource == Resource::Namespaces => String::new(),
+            Freshness::Latest if self.resource == ApiResource::Namespaces => String::new(),
             Freshness::Cached | Freshness::Latest => format!("{limit}{version_query}"),
         };
         let mut objects = Vec::new();
         let mut budget = self.list_limit.budget();
         // A refusal of the first page discards nothing, and the owner must learn of an overload. For pods, it
         // decides at once who answers the agents.
-        let repeats = if self.resource == Resource::Pods { 0 } else { 1 };
+        let repeats = if self.resource == ApiResource::Pods { 0 } else { 1 };
         let response = self.request_page(api, &query, repeats).await?;
         let mut page = self.read_items(response, &mut budget, &mut objects).await?;
         // All pages have the version of the first one.
@@ -140,7 +140,7 @@ impl<T: Object> Collection<T> {
     /// How new a streaming list is. Tenants are routed by namespaces, so a cache that lags must not answer for
     /// them. Without a version, the cache of the API server first catches up, as it does for an informer.
     pub(super) fn streamed_freshness(&self, requested: Freshness) -> Freshness {
-        if self.resource == Resource::Pods { requested } else { Freshness::Latest }
+        if self.resource == ApiResource::Pods { requested } else { Freshness::Latest }
     }
 
     /// Returns the latest state of the object with this name, if it exists, and the version that a list would
@@ -158,7 +158,7 @@ impl<T: Object> Collection<T> {
 
     /// Opens a watch. It ends at a random time, so that the nodes do not reconnect together.
     pub(super) async fn watch(&self, api: &Requests, query: &str) -> Result<OpenWatch, ApiServerError> {
-        let seconds = fastrand::u64(if self.resource == Resource::Pods { 300..600 } else { 1800..3600 });
+        let seconds = fastrand::u64(if self.resource == ApiResource::Pods { 300..600 } else { 1800..3600 });
         let query = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds={seconds}&{query}");
         let body = self.get(api, "watch", self.selected.as_deref(), &query).await?;
         Ok(OpenWatch { splitter: EventSplitter::new(body.media_type), body, last_piece: Instant::now() })
@@ -285,7 +285,7 @@ impl<T: Object> Collection<T> {
         query: &str,
     ) -> Result<ResponseBody, ApiServerError> {
         // The API server allows a kubelet's credentials only these selectors.
-        let is_of_pods = self.resource == Resource::Pods;
+        let is_of_pods = self.resource == ApiResource::Pods;
         let field = if is_of_pods { "spec.nodeName" } else { "metadata.name" };
         let selector = match selected {
             Some(value) => format!("fieldSelector={field}%3D{}&", encode(value)),
@@ -294,10 +294,12 @@ impl<T: Object> Collection<T> {
         let target = format!("/api/v1/{}?{selector}{query}", self.resource.as_str());
         let action = format!("{verb} {}", self.resource.as_str());
         match self.resource {
-            Resource::Pods => api.get(&self.identity, &target, ACCEPT_PROTOBUF, &action).await,
-            Resource::Nodes => api.get_objects(&self.identity, &target, ACCEPT_JSON, &action).await,
+            ApiResource::Pods => api.get(&self.identity, &target, ACCEPT_PROTOBUF, &action).await,
+            ApiResource::Nodes => api.get_objects(&self.identity, &target, ACCEPT_JSON, &action).await,
             // Each node lists all namespaces of the cluster, but only its own pods.
-            Resource::Namespaces => api.get_objects(&self.identity, &target, ACCEPT_PROTOBUF, &action).await,
+            ApiResource::Namespaces => {
+                api.get_objects(&self.identity, &target, ACCEPT_PROTOBUF, &action).await
+            }
         }
     }
 }

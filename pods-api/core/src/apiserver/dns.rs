@@ -57,12 +57,12 @@ const REPORTED_FOR: Duration = Duration::from_secs(300);
 static HOSTS: Mutex<Vec<Arc<Host>>> = Mutex::new(Vec::new());
 
 /// The addresses of a host, with the port 0, or why there are none.
-type Answer = Result<Vec<SocketAddr>, String>;
+type Resolved = Result<Vec<SocketAddr>, String>;
 
 /// A host name or an IP address, and what is known about its addresses.
 pub(super) struct Host {
     name: String,
-    look_up: Box<dyn Fn(String) -> BoxFuture<'static, Answer> + Send + Sync>,
+    look_up: Box<dyn Fn(String) -> BoxFuture<'static, Resolved> + Send + Sync>,
     /// The end of a lookup wakes the connections.
     state: watch::Sender<HostState>,
 }
@@ -114,7 +114,7 @@ impl Host {
 
     fn new(
         name: &str,
-        look_up: impl Fn(String) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
+        look_up: impl Fn(String) -> BoxFuture<'static, Resolved> + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self { name: name.to_owned(), look_up: Box::new(look_up), state: watch::Sender::default() })
     }
@@ -323,7 +323,7 @@ impl HostState {
     }
 
     /// Records the end of a lookup. That replaces all lookups that have started before it.
-    fn record_lookup(&mut self, started: Instant, answer: Answer) {
+    fn record_lookup(&mut self, started: Instant, answer: Resolved) {
         if !self.is_running(started) {
             return;
         }
@@ -359,7 +359,7 @@ impl HostState {
 }
 
 /// Asks the C library. hyper's own resolver would start a thread for that.
-async fn ask_system(name: String) -> Answer {
+async fn ask_system(name: String) -> Resolved {
     let lookup = Blocking::Dns.run_within(LOOKUP_TIMEOUT, move || (name.as_str(), 0).to_socket_addrs());
     match lookup.await {
         Some(Ok(addresses)) => Ok(addresses.collect()),

@@ -7,7 +7,7 @@ use crate::sizing::memory::ListTooLarge;
 use pods_api_process::causes::{self, with_causes};
 
 use super::response::{ApiStatus, MalformedResponse, ResourceVersion};
-use super::{IMPERSONATION_ADVICE, Identity};
+use super::{ApiUser, IMPERSONATION_ADVICE};
 use crate::pod::NodeName;
 
 /// The error of a function that creates a client for the API server.
@@ -32,7 +32,7 @@ pub enum ApiServerError {
     )]
     Unauthorized { status: ApiStatus, origin: Option<String> },
     #[error("not allowed to {action}: {}; {}", .status.message, advice(.identity, .status))]
-    Forbidden { action: String, identity: Identity, status: ApiStatus },
+    Forbidden { action: String, identity: ApiUser, status: ApiStatus },
     /// The API server no longer has the requested version, or does not have it yet.
     #[error("the API server does not have the requested version: {0}")]
     Gone(String),
@@ -183,7 +183,7 @@ impl ApiServerError {
 }
 
 /// Says how to fix a missing permission.
-fn advice(identity: &Identity, status: &ApiStatus) -> &'static str {
+fn advice(identity: &ApiUser, status: &ApiStatus) -> &'static str {
     if identity.is_node() {
         return IMPERSONATION_ADVICE;
     }

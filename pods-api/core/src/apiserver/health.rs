@@ -23,7 +23,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
 /// What the status of a response says about the API server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ResponseClass {
     Answered,
     /// It rejects the credentials, or denies the permission. An API server that starts does that to everyone.
     Denied,
@@ -57,7 +57,7 @@ pub struct Availability {
     refused_since: Option<Instant>,
 }
 
-impl Verdict {
+impl ResponseClass {
     pub fn of(status: StatusCode) -> Self {
         match status.as_u16() {
             401 | 403 => Self::Denied,
@@ -78,7 +78,7 @@ impl Health {
     /// Sends a health check with `send`. Returns the status of the response and the health that it shows.
     pub async fn check(
         send: impl AsyncFnOnce(Request<()>) -> Option<Response<Body>>,
-    ) -> Option<(Verdict, Self)> {
+    ) -> Option<(ResponseClass, Self)> {
         let request = Request::get("/readyz").header(header::USER_AGENT, super::USER_AGENT).body(()).ok()?;
         let check = async {
             let response = send(request).await?;
@@ -88,7 +88,7 @@ impl Health {
     }
 
     /// The body lists checks, such as `[-]etcd failed: reason withheld`. Only those that affect reads count.
-    pub(super) async fn read(response: Response<Body>) -> Option<(Verdict, Self)> {
+    pub(super) async fn read(response: Response<Body>) -> Option<(ResponseClass, Self)> {
         let status = response.status();
         let body = axum::body::to_bytes(response.into_body(), MAX_CHECK_BYTES).await.ok()?;
         let has_failed = |check: &str| String::from_utf8_lossy(&body).contains(&format!("[-]{check}"));
@@ -100,7 +100,7 @@ impl Health {
             _ if has_failed("etcd ") || has_failed("etcd-readiness ") => Self::WithoutDatabase,
             _ => Self::Ready,
         };
-        Some((Verdict::of(status), health))
+        Some((ResponseClass::of(status), health))
     }
 
     pub fn problem(self) -> Option<String> {
@@ -116,14 +116,14 @@ impl Health {
 
 impl Availability {
     /// Records the result of a health check, which is `None` if there was no answer.
-    pub fn record(&mut self, check: Option<(Verdict, Health)>, now: Instant) {
-        let (verdict, health) = check.unwrap_or((Verdict::Failed, Health::Unreachable));
+    pub fn record(&mut self, check: Option<(ResponseClass, Health)>, now: Instant) {
+        let (verdict, health) = check.unwrap_or((ResponseClass::Failed, Health::Unreachable));
         if health == Health::Unreachable {
             self.last_unreachable = Some(now);
         }
 
         self.refused_since = match verdict {
-            Verdict::Denied => Some(self.refused_since.unwrap_or(now)),
+            ResponseClass::Denied => Some(self.refused_since.unwrap_or(now)),
             _ => None,
         };
         let is_refusal_lasting = self.refused_since.is_some_and(|since| now >= since + MAX_REFUSAL);

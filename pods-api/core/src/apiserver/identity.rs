@@ -17,14 +17,14 @@ pub const IMPERSONATION_ADVICE: &str = "--impersonate-node needs the API server'
 
 /// The user of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Identity {
+pub enum ApiUser {
     /// The user of the credentials.
     Own,
     /// The kubelet of this node.
     Node(NodeName),
 }
 
-impl Identity {
+impl ApiUser {
     /// Returns the identity for requests about the pods of `node` and about its Node.
     pub fn on(node: &NodeName, impersonates_node: bool) -> Self {
         if impersonates_node { Self::Node(node.clone()) } else { Self::Own }

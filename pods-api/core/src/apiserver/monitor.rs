@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::connector::{AnonymousConnector, HttpVersion};
-use super::{Availability, Connect, Health, Identity, Verdict};
+use super::{ApiUser, Availability, Connect, Health, ResponseClass};
 use crate::pod::NodeName;
 
 /// A response is slow if it has not begun within this time.
@@ -70,8 +70,8 @@ impl HealthMonitor {
     }
 
     /// The identity with which [`HealthMonitor::client`] reads the pods of `node` and its Node.
-    pub fn identity_on(&self, node: &NodeName) -> Identity {
-        Identity::on(node, self.impersonates_node)
+    pub fn identity_on(&self, node: &NodeName) -> ApiUser {
+        ApiUser::on(node, self.impersonates_node)
     }
 
     /// The result of the last check.
@@ -187,7 +187,7 @@ impl HealthMonitor {
     ///
     /// Asks on a new connection without credentials, because an open one can be silent while the API server
     /// works. If the API server denies that, asks again with the credentials of pods-api.
-    async fn ask(&self) -> Option<(Verdict, Health)> {
+    async fn ask(&self) -> Option<(ResponseClass, Health)> {
         // Dropping the set closes the connection.
         let mut driver = JoinSet::new();
         let anonymously = Health::check(async |request| {
@@ -200,7 +200,7 @@ impl HealthMonitor {
             Some(response.map(Body::new))
         });
         let (verdict, health) = anonymously.await?;
-        if verdict != Verdict::Denied {
+        if verdict != ResponseClass::Denied {
             return Some((verdict, health));
         }
 

@@ -7,7 +7,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::collection::{Freshness, OpenWatch};
 use super::retry::RetryDelay;
-use super::{ApiServerError, Collection, Connect, Object, Requests, Resource, ResourceVersion, WatchEvent};
+use super::{
+    ApiResource, ApiServerError, Collection, Connect, Object, Requests, ResourceVersion, WatchEvent,
+};
 
 /// The loop. Its owner calls [`Reflector::next`] again and again, and [`Reflector::retry`] after each error.
 pub struct Reflector<T> {
@@ -165,7 +167,7 @@ impl<T: Object> Reflector<T> {
             // Either the connection is dead, or the cluster was restored from a backup. After a restore, the
             // watch waits for a version that the cluster reaches only much later. The owner of the other
             // resources finds that out with `Collection::latest`, which costs less than a list of all namespaces.
-            (Silent(_), Watch(version)) if self.collection.resource == Resource::Pods => {
+            (Silent(_), Watch(version)) if self.collection.resource == ApiResource::Pods => {
                 List(Freshness::NotOlderThan(version))
             }
             (_, unchanged) => unchanged,

@@ -21,7 +21,7 @@ use tokio_util::io::{ReaderStream, StreamReader};
 
 use super::credentials::{CredentialsUnavailable, KeepsConnection, RejectedCredentials};
 use super::response::{ApiStatus, MalformedResponse, MediaType, read_status};
-use super::{ApiServerError, ConnectError, Health, Identity, Verdict, retry_after};
+use super::{ApiServerError, ApiUser, ConnectError, Health, ResponseClass, retry_after};
 
 /// Some servers and proxies only support JSON.
 pub(super) const ACCEPT_PROTOBUF: &str = "application/vnd.kubernetes.protobuf,application/json;q=0.9";
@@ -80,7 +80,7 @@ impl Requests {
     }
 
     /// Asks whether the API server is ready. Returns `None` if there is no answer.
-    pub async fn check_health(&self) -> Option<(Verdict, Health)> {
+    pub async fn check_health(&self) -> Option<(ResponseClass, Health)> {
         Health::check(async |request| {
             let response = self.0.send(request.map(|()| Body::empty())).await.ok()?;
             Some(response.map(axum::body::Body::new))
@@ -91,7 +91,7 @@ impl Requests {
     /// Reads a whole response in JSON, up to `limit` bytes. See [`Requests::get`].
     pub async fn read(
         &self,
-        identity: &Identity,
+        identity: &ApiUser,
         target: &str,
         action: &str,
         limit: usize,
@@ -103,7 +103,7 @@ impl Requests {
     /// such as "list pods".
     pub async fn get(
         &self,
-        identity: &Identity,
+        identity: &ApiUser,
         target: &str,
         accept: &'static str,
         action: &str,
@@ -115,7 +115,7 @@ impl Requests {
     /// compresses a list from 128 KiB on, and since Kubernetes 1.37 a streaming list.
     pub(super) async fn get_objects(
         &self,
-        identity: &Identity,
+        identity: &ApiUser,
         target: &str,
         accept: &'static str,
         action: &str,
@@ -126,7 +126,7 @@ impl Requests {
 
     async fn open(
         &self,
-        identity: &Identity,
+        identity: &ApiUser,
         request: Builder,
         action: &str,
     ) -> Result<ResponseBody, ApiServerError> {
@@ -218,7 +218,7 @@ async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Result<T
 }
 
 /// Returns the error for a response other than 200. `status` is from its body, and can be empty.
-fn response_error(head: &Parts, mut status: ApiStatus, identity: &Identity, action: &str) -> ApiServerError {
+fn response_error(head: &Parts, mut status: ApiStatus, identity: &ApiUser, action: &str) -> ApiServerError {
     let code = head.status;
     status.code = code.as_u16();
     if status.message.is_empty() {

@@ -374,7 +374,7 @@ fn sign_of(kind: ObjectKind, objects: &ObjectsByName) -> ClusterSign {
 }
 
 fn cluster_uid(namespaces: &ObjectsByName) -> Option<NamespaceUid> {
-    namespaces.get(SYSTEM_NAMESPACE).map(|system| system.identity().0)
+    namespaces.get(SYSTEM_NAMESPACE).map(|system| system.identity().uid)
 }
 
 pub(super) fn by_name(objects: impl IntoIterator<Item = Arc<ClusterObject>>) -> ObjectsByName {

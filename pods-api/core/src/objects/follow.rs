@@ -20,8 +20,8 @@ use super::convert::convert;
 use super::object::ClusterObject;
 use super::{ObjectCache, ObjectKind};
 use crate::apiserver::{
-    ApiServerError, Collection, Event, Failure, FailureClassifier, Health, HealthMonitor,
-    IMPERSONATION_ADVICE, Identity, Object, Reflector, Requests, Resource, ResourceVersion,
+    ApiResource, ApiServerError, ApiUser, Collection, Event, Failure, FailureClassifier, Health,
+    HealthMonitor, IMPERSONATION_ADVICE, Object, Reflector, Requests, ResourceVersion,
 };
 use crate::pod::{
     ArcCell, ClusterEpoch, ClusterFacts, ClusterIdentity, ClusterMatch, PodFeed, Revision, Snapshot,
@@ -180,7 +180,7 @@ impl ObjectCache {
     fn problem_of(&self, error: &ApiServerError) -> FollowProblem {
         let is_forbidden = matches!(error, ApiServerError::Forbidden { .. });
         let reason = match error {
-            ApiServerError::Forbidden { identity: Identity::Node(_), .. } => {
+            ApiServerError::Forbidden { identity: ApiUser::Node(_), .. } => {
                 format!("this server may not list and watch its Node; {IMPERSONATION_ADVICE}")
             }
             ApiServerError::Forbidden { .. } => {
@@ -204,9 +204,9 @@ impl ObjectCache {
         let (resource, identity, selected) = match self.kind {
             ObjectKind::Node => {
                 let name = cached.borrow().node.clone();
-                (Resource::Nodes, api_server.identity_on(&name.as_str().into()), Some(name))
+                (ApiResource::Nodes, api_server.identity_on(&name.as_str().into()), Some(name))
             }
-            ObjectKind::Namespace => (Resource::Namespaces, Identity::Own, None),
+            ObjectKind::Namespace => (ApiResource::Namespaces, ApiUser::Own, None),
         };
         collection(resource, identity, selected, list_limit, cached)
     }
@@ -296,8 +296,8 @@ impl Object for Arc<ClusterObject> {
 
 /// Returns the requests for a resource. An unchanged object shares its memory with the one in `cached`.
 pub(super) fn collection(
-    resource: Resource,
-    identity: Identity,
+    resource: ApiResource,
+    identity: ApiUser,
     selected: Option<String>,
     list_limit: ListLimit,
     cached: watch::Receiver<CachedObjects>,

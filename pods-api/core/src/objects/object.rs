@@ -45,9 +45,17 @@ struct SentMetadata {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Identity {
+struct IdentityJson {
     uid: Option<String>,
     creation_timestamp: Option<String>,
+}
+
+/// Tells a namespace from an earlier or a later one with its name.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct NamespaceIdentity {
+    pub(super) uid: NamespaceUid,
+    /// Its `creationTimestamp`, in seconds since 1970.
+    pub(super) created: Option<i64>,
 }
 
 impl ObjectKind {
@@ -161,13 +169,13 @@ impl ClusterObject {
         self.read_identity().uid.unwrap_or_default()
     }
 
-    /// The UID of a namespace, and its `creationTimestamp` in seconds since 1970.
-    pub(super) fn identity(&self) -> (NamespaceUid, Option<i64>) {
-        let Identity { uid, creation_timestamp } = self.read_identity();
-        (uid.unwrap_or_default().into(), creation_timestamp.and_then(|time| parse_rfc3339(&time).flatten()))
+    pub(super) fn identity(&self) -> NamespaceIdentity {
+        let IdentityJson { uid, creation_timestamp } = self.read_identity();
+        let created = creation_timestamp.and_then(|time| parse_rfc3339(&time).flatten());
+        NamespaceIdentity { uid: uid.unwrap_or_default().into(), created }
     }
 
-    fn read_identity(&self) -> Identity {
+    fn read_identity(&self) -> IdentityJson {
         serde_json::from_str(&self.metadata).unwrap_or_default()
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::apiserver::testing::{SECOND, client, connect_with, connector, fake_api_server};
-use crate::apiserver::{ApiServerError, Event, Identity, Reflector, Resource};
+use crate::apiserver::{ApiResource, ApiServerError, ApiUser, Event, Reflector};
 use crate::pod::ClusterSign;
 use crate::pod::testing::{PodSketch, snapshot_of};
 
@@ -176,7 +176,7 @@ async fn list_in_pages(server: &FakeApiServer, nodes: usize) -> Result<usize, Ap
         }
     });
     let cached = Sender::<CachedObjects>::default().subscribe();
-    let collection = follow::collection(Resource::Nodes, Identity::Own, None, ListLimit::default(), cached);
+    let collection = follow::collection(ApiResource::Nodes, ApiUser::Own, None, ListLimit::default(), cached);
     let server = server.clone();
     let mut reflector = Reflector::new(connect_with(move || client(&server, "own")), collection);
     loop {

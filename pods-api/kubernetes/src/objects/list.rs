@@ -15,11 +15,11 @@ pub(super) struct ObjectList {
     unsent: Unsent<ListedObject>,
     pub(super) version: Revision,
     format: ObjectFormat,
-    progress: ListProgress,
+    progress: ObjectListProgress,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ListProgress {
+enum ObjectListProgress {
     Start,
     LaterItems,
     End,
@@ -27,7 +27,7 @@ enum ListProgress {
 
 impl ObjectList {
     pub(super) fn new(unsent: Unsent<ListedObject>, format: ObjectFormat, version: Revision) -> Self {
-        Self { unsent, version, format, progress: ListProgress::Start }
+        Self { unsent, version, format, progress: ObjectListProgress::Start }
     }
 }
 
@@ -36,13 +36,13 @@ impl Iterator for ObjectList {
 
     fn next(&mut self) -> Option<Self::Item> {
         let text = match self.progress {
-            ListProgress::Start => self.format.list_start(self.version),
-            ListProgress::LaterItems => String::with_capacity(PART_BYTES),
-            ListProgress::End => return None,
+            ObjectListProgress::Start => self.format.list_start(self.version),
+            ObjectListProgress::LaterItems => String::with_capacity(PART_BYTES),
+            ObjectListProgress::End => return None,
         };
         let part = self.unsent.read(|objects| fill_part(text, objects, self.format, &mut self.progress));
         if part.is_err() {
-            self.progress = ListProgress::End;
+            self.progress = ObjectListProgress::End;
         }
         Some(part)
     }
@@ -53,13 +53,13 @@ fn fill_part(
     mut text: String,
     objects: &mut VecDeque<ListedObject>,
     format: ObjectFormat,
-    progress: &mut ListProgress,
+    progress: &mut ObjectListProgress,
 ) -> Bytes {
     while let Some(object) = objects.pop_front() {
-        if *progress == ListProgress::LaterItems {
+        if *progress == ObjectListProgress::LaterItems {
             text.push(',');
         }
-        *progress = ListProgress::LaterItems;
+        *progress = ObjectListProgress::LaterItems;
         format.put_item(&object, &mut text);
 
         // A part ends before the object that would exceed it.
@@ -67,6 +67,6 @@ fn fill_part(
             return text.into();
         }
     }
-    *progress = ListProgress::End;
+    *progress = ObjectListProgress::End;
     (text + "]}\n").into()
 }

@@ -81,7 +81,7 @@ pub struct ShutdownOutcome {
 pub struct Reactor {
     state: Arc<ReactorState>,
     /// Locked while the owner checks or removes the listener, or changes the second socket.
-    sockets: Mutex<ListeningSockets>,
+    sockets: Mutex<OwnedListeners>,
     workers: Vec<JoinHandle<()>>,
     /// Disconnected when all workers have ended. No worker sends anything.
     ends: Receiver<()>,
@@ -89,7 +89,7 @@ pub struct Reactor {
 
 /// The sockets where clients connect.
 #[derive(Debug, Default)]
-struct ListeningSockets {
+struct OwnedListeners {
     /// `None` until the server accepts connections, and after the shutdown has begun.
     listener: Option<Listener>,
     /// See [`Reactor::set_second_socket`].
@@ -242,7 +242,7 @@ impl Reactor {
         self.state.give_listening(sockets.all());
     }
 
-    fn sockets(&self) -> MutexGuard<'_, ListeningSockets> {
+    fn sockets(&self) -> MutexGuard<'_, OwnedListeners> {
         lock(&self.sockets)
     }
 
@@ -282,7 +282,7 @@ impl Reactor {
     }
 }
 
-impl ListeningSockets {
+impl OwnedListeners {
     fn all(&self) -> Vec<(Arc<OwnedFd>, SocketRole)> {
         let main = self.listener.as_ref().map(|listener| (listener.socket(), SocketRole::Main));
         let second = self.second.clone().map(|socket| (socket, SocketRole::Second));

@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use http::{HeaderValue, Request, Response, header};
 use pods_api_core::apiserver::connector::{AnonymousConnector, HttpVersion, PING_INTERVAL};
-use pods_api_core::apiserver::{Health, HealthMonitor, SLOW_RESPONSE, Verdict};
+use pods_api_core::apiserver::{Health, HealthMonitor, ResponseClass, SLOW_RESPONSE};
 use pods_api_process::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -137,7 +137,7 @@ impl AgentPool {
         };
 
         let has_failed = match &result {
-            Ok(response) => Verdict::of(response.status()) == Verdict::Failed,
+            Ok(response) => ResponseClass::of(response.status()) == ResponseClass::Failed,
             Err(_) => true,
         };
         if has_failed {

@@ -1,7 +1,7 @@
 //! Converts a pod of the API server to the form in which the kubelet serves it. No I/O.
 
 use bytes::Bytes;
-use pods_api_core::apiserver::{Collection, MalformedResponse, Object, Resource, ResourceVersion};
+use pods_api_core::apiserver::{ApiResource, Collection, MalformedResponse, Object, ResourceVersion};
 use pods_api_core::pod::{Namespace, PodName, PodUid, Snapshot, SourcePod, has_kubelet_status};
 use pods_api_wire::annotations::{CONFIG_MIRROR, CONFIG_SOURCE};
 use pods_api_wire::number::META_RESOURCE_VERSION;
@@ -69,7 +69,7 @@ pub(super) fn pods_of_node(config: &ApiServerConfig) -> Collection<ApiPod> {
     };
 
     Collection {
-        resource: Resource::Pods,
+        resource: ApiResource::Pods,
         identity: config.identity.clone(),
         list_limit: config.list_limit.clone(),
         selected: Some(config.node_name.to_string()),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pods_api_core::apiserver::Identity;
+use pods_api_core::apiserver::ApiUser;
 use pods_api_core::pod::{ArcCell, ClusterFacts, NodeName, PodPool, Snapshot, Undecodable};
 use pods_api_core::sizing::memory::ListLimit;
 use pods_api_core::state::SavedPods;
@@ -16,7 +16,7 @@ pub struct ApiServerConfig {
     /// The name of this node's Node object.
     pub node_name: NodeName,
     /// As whom the source reads the pods and the Node.
-    pub identity: Identity,
+    pub identity: ApiUser,
     /// The pods that an earlier process saved.
     pub saved_pods: Option<SavedPods>,
     /// The served pods. A spec that they have needs no check.
@@ -40,7 +40,7 @@ impl ApiServerConfig {
     pub fn new(node_name: NodeName) -> Self {
         Self {
             node_name,
-            identity: Identity::Own,
+            identity: ApiUser::Own,
             saved_pods: None,
             served: Arc::default(),
             pool: Arc::default(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder as _, ExponentialBuilder};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use pods_api_core::apiserver::{ApiServerError, Identity, MalformedResponse, Requests, encode};
+use pods_api_core::apiserver::{ApiServerError, ApiUser, MalformedResponse, Requests, encode};
 use pods_api_core::pod::outage::NodeReadiness;
 use pods_api_core::pod::{NodeName, NodeUid};
 use serde::Deserialize;
@@ -86,7 +86,7 @@ struct NodeList {
 }
 
 /// Gets the Node. If the cluster lacks it and the name can be wrong, the error suggests other names.
-pub(super) async fn get(api: &Requests, identity: &Identity, name: &NodeName) -> NodeAnswer {
+pub(super) async fn get(api: &Requests, identity: &ApiUser, name: &NodeName) -> NodeAnswer {
     match read(api, identity, name).await {
         Err(ApiServerError::Refused { status, .. }) if status.code == 404 && identity.is_node() => {
             Err(ApiServerError::UnregisteredNode(name.clone()))
@@ -103,7 +103,7 @@ pub(super) async fn get(api: &Requests, identity: &Identity, name: &NodeName) ->
 ///
 /// A refusal can end without any sign in the watch of pods. For example, an API server that starts denies
 /// requests until it has read its roles.
-pub(super) fn retries(api: Requests, identity: Identity, name: NodeName) -> BoxStream<'static, NodeAnswer> {
+pub(super) fn retries(api: Requests, identity: ApiUser, name: NodeName) -> BoxStream<'static, NodeAnswer> {
     let backoff = ExponentialBuilder::new().with_min_delay(FIRST_RETRY).with_max_delay(MAX_RETRY);
     let pauses = backoff.with_jitter().without_max_times().build();
     let answers = stream::unfold((pauses, Duration::ZERO), move |(mut pauses, retry_after)| {
@@ -122,7 +122,7 @@ pub(super) fn retries(api: Requests, identity: Identity, name: NodeName) -> BoxS
 }
 
 /// Gets the Node with one request, which the API server answers from its cache.
-pub(super) async fn read(api: &Requests, identity: &Identity, name: &NodeName) -> NodeAnswer {
+pub(super) async fn read(api: &Requests, identity: &ApiUser, name: &NodeName) -> NodeAnswer {
     let target = format!("/api/v1/nodes/{}?resourceVersion=0", encode(name.as_str()));
     let text = api.read(identity, &target, "get nodes", MAX_NODE_BYTES).await?;
     let node: Node = serde_json::from_slice(&text).map_err(MalformedResponse::from)?;
@@ -168,7 +168,7 @@ fn host_ips(node: Node) -> Vec<IpAddr> {
 /// nodes, for example those of a kubelet.
 async fn similar_names(api: &Requests, name: &NodeName) -> Vec<String> {
     let target = format!("/api/v1/nodes?resourceVersion=0&limit={MAX_CANDIDATES}");
-    let Ok(response) = api.get(&Identity::Own, &target, ACCEPT_METADATA, "list nodes").await else {
+    let Ok(response) = api.get(&ApiUser::Own, &target, ACCEPT_METADATA, "list nodes").await else {
         return Vec::new();
     };
     let Ok(body) = response.read_to_end(MAX_NODE_BYTES).await else { return Vec::new() };

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crossbeam::channel::Sender;
-use pods_api_core::apiserver::{Identity, Requests};
+use pods_api_core::apiserver::{ApiUser, Requests};
 use pods_api_core::pod::NodeName;
 use pods_api_core::pod::outage::{NodeReadiness, OutageReport};
 use tokio::sync::watch;
@@ -35,7 +35,7 @@ impl NodeReadinessLink {
     }
 
     /// Sends the store the Node's readiness at intervals, whenever it needs it, until the future is dropped.
-    pub(super) async fn poll(mut self, api: Requests, identity: Identity, name: NodeName) -> Infallible {
+    pub(super) async fn poll(mut self, api: Requests, identity: ApiUser, name: NodeName) -> Infallible {
         loop {
             let has_store_stopped = self.reports.wait_for(|report| report.needs_node).await.is_err();
             if has_store_stopped {

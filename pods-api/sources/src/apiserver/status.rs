@@ -2,7 +2,7 @@
 
 use std::time::{Instant, SystemTime};
 
-use pods_api_core::apiserver::{Identity, RestartReason};
+use pods_api_core::apiserver::{ApiUser, RestartReason};
 use pods_api_process::durations::{describe_next_attempt, format_age};
 
 /// The first minor version of Kubernetes that has constrained impersonation by default.
@@ -12,7 +12,7 @@ const FIRST_WITH_IMPERSONATION: u32 = 36;
 #[derive(Debug, Clone, PartialEq)]
 pub struct ApiServerReport {
     /// As whom the source reads the pods and the Node.
-    pub identity: Identity,
+    pub identity: ApiUser,
     /// The number of pods in the store.
     pub pods: usize,
     /// Whether the API server has ever sent a pod. This proves that the node's name is correct.
@@ -47,7 +47,7 @@ pub struct ApiServerReport {
 
 impl ApiServerReport {
     /// The report before the first connection.
-    pub(super) fn new(identity: Identity, now: Instant) -> Self {
+    pub(super) fn new(identity: ApiUser, now: Instant) -> Self {
         Self {
             identity,
             pods: 0,
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn next_attempt_is_shown_only_without_a_connection() {
         let now = Instant::now();
-        let mut report = ApiServerReport::new(Identity::Own, now);
+        let mut report = ApiServerReport::new(ApiUser::Own, now);
         assert_eq!(report.summary(now), "0 pods, not connected for 0s, trying now, reads as itself");
         report.next_attempt = Some(now + Duration::from_secs(7));
         report.problem = Some("no route".to_owned());

@@ -16,7 +16,7 @@ use pods_api_core::pod::{PodStore, PodUid, Snapshot};
 use pods_api_core::watch::ContainerHub;
 use pods_api_process::supervisor::spawn_thread;
 
-use self::tracker::{ContainerFacts, ContainerTracker};
+use self::tracker::{ContainerSource, ContainerTracker};
 use super::cgroups::PodCgroup;
 use super::locator::Locator;
 use super::view::KernelView;
@@ -81,7 +81,7 @@ fn update(
     }
 }
 
-impl ContainerFacts for Locator {
+impl ContainerSource for Locator {
     fn pod_of(&self, cgroup: &PodCgroup, pods: &Snapshot) -> Option<PodUid> {
         self.locate_cgroup(cgroup, pods).map(|location| location.pod)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kube_client::Client;
 use pods_api_core::apiserver::{
-    ApiServerError, Backoff, Connect, IMPERSONATION_ADVICE, Identity, Requests, encode,
+    ApiServerError, ApiUser, Backoff, Connect, IMPERSONATION_ADVICE, Requests, encode,
 };
 use pods_api_core::pod::NodeName;
 use pods_api_process::supervisor::supervised;
@@ -32,7 +32,7 @@ pub(super) struct Contact {
 /// Starts the checks on the current runtime. The receiver is notified when their result changes.
 pub(super) fn watch(
     connect: Connect<Client>,
-    identity: Identity,
+    identity: ApiUser,
     node: &NodeName,
 ) -> watch::Receiver<Contact> {
     // No pod can have this name, so the answer is an empty list from the API server's cache. A kubelet may
@@ -86,7 +86,7 @@ fn problem_of(error: &ApiServerError) -> Option<String> {
         None => error.to_string(),
     };
     let advice = match error {
-        ApiServerError::Forbidden { identity: Identity::Node(_), .. } => IMPERSONATION_ADVICE,
+        ApiServerError::Forbidden { identity: ApiUser::Node(_), .. } => IMPERSONATION_ADVICE,
         ApiServerError::Forbidden { .. } => "check the ClusterRole pods-api-standby",
         _ => "check the chart's apiServer.host, and the standby's service account",
     };
@@ -95,7 +95,7 @@ fn problem_of(error: &ApiServerError) -> Option<String> {
     Some(format!("cannot list pods at the API server: {reason}; {condition}{advice}"))
 }
 
-async fn ask(connect: Connect<Client>, identity: Identity, target: String) -> Result<(), ApiServerError> {
+async fn ask(connect: Connect<Client>, identity: ApiUser, target: String) -> Result<(), ApiServerError> {
     let requests = Requests::connect(&connect).await?;
     let answer = timeout(TIMEOUT, requests.read(&identity, &target, "list pods", MAX_ANSWER_BYTES)).await;
     match answer {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use pods_api_core::apiserver::Identity;
+use pods_api_core::apiserver::ApiUser;
 use pods_api_core::service::{CheckState, ReadinessCheck, ReportStatus, ServerStatus};
 use pods_api_process::commit::commit;
 use pods_api_process::lock;
@@ -29,7 +29,7 @@ pub(super) enum StandbyState {
 /// thread `probe` reads them, too.
 pub(super) struct StandbyStatus {
     /// As whom the standby reads pods.
-    identity: Identity,
+    identity: ApiUser,
     last: Mutex<LastCheck>,
     /// The start of the process, until it has seen the server or [`START_TIME`] is over.
     starting_since: Mutex<Option<Instant>>,
@@ -52,7 +52,7 @@ impl StandbyState {
 }
 
 impl StandbyStatus {
-    pub(super) fn new(identity: Identity) -> Self {
+    pub(super) fn new(identity: ApiUser) -> Self {
         let state = StandbyState::Unable("not started yet".to_owned());
         Self {
             identity,

@@ -58,7 +58,7 @@ type TcpIo = TokioIo<TcpStream>;
 pub(in crate::apiserver) struct RejectedCredentials(pub(in crate::apiserver) String);
 
 /// How a connection reaches the API server, apart from the IP address to which it goes.
-struct Route {
+struct Dialing {
     tls: ClientConfig,
     proxy: Option<Proxy>,
     /// See [`Configuration::server_name`].
@@ -157,7 +157,7 @@ fn connector(
         server_name = Some(name.clone().try_into().map_err(invalid)?);
     }
     let tls = tls::client_config(&configuration.trust, identity)?;
-    let route = Arc::new(Route { tls, proxy: configuration.proxy.clone(), server_name, newest_version });
+    let route = Arc::new(Dialing { tls, proxy: configuration.proxy.clone(), server_name, newest_version });
 
     // A proxy looks up the API server's name itself.
     let first_hop = configuration.proxy.as_ref().map_or(&configuration.server, |proxy| &proxy.address);
@@ -169,7 +169,7 @@ fn connector(
     Ok(Connector::new(tower::service_fn(connect)))
 }
 
-impl Route {
+impl Dialing {
     /// Connects to `server`. `address` is one of its IP addresses, or one of the proxy.
     fn connect(
         &self,

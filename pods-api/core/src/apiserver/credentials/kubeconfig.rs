@@ -28,11 +28,11 @@ struct Kubeconfig {
 #[derive(Deserialize)]
 struct NamedContext {
     name: Option<String>,
-    context: Option<Context>,
+    context: Option<KubeconfigContext>,
 }
 
 #[derive(Default, Clone, Deserialize)]
-struct Context {
+struct KubeconfigContext {
     cluster: Option<String>,
     user: Option<String>,
 }
@@ -50,7 +50,7 @@ struct NamedUser {
 }
 
 impl Kubeconfig {
-    fn context(&self, name: &str) -> Option<Context> {
+    fn context(&self, name: &str) -> Option<KubeconfigContext> {
         let named = self.contexts.iter().flatten().find(|named| or_empty(&named.name) == name)?;
         Some(named.context.clone().unwrap_or_default())
     }

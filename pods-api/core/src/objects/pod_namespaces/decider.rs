@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use super::saved::SavedVerdicts;
 use super::schedule::ReadSchedule;
-use super::verdicts::{ProvenNamespace, Verdict, Verdicts, list_of};
+use super::verdicts::{CacheList, ProvenNamespace, Verdict, Verdicts};
+use crate::objects::object::NamespaceIdentity;
 use crate::objects::{CachedObjects, ClusterObject, ObjectsState, ReadStart};
 use crate::pod::{
     ClusterEpoch, ClusterIdentity, ClusterMatch, ClusterSign, Namespace, NamespaceUid, PodUid, Record,
@@ -35,11 +36,18 @@ pub(crate) struct Decider {
     schedule: ReadSchedule,
     /// The verdicts have the changes of the cache up to this version.
     version: Revision,
-    /// The epochs of the pods and of the open watch at the last update.
-    epochs: (Option<ClusterEpoch>, Option<ClusterEpoch>),
+    /// As they were at the last update.
+    epochs: Epochs,
     is_cache_current: bool,
     /// The cluster that the pods are of.
     pods_cluster: ClusterIdentity,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Epochs {
+    of_pods: Option<ClusterEpoch>,
+    /// See [`Evidence::watched`].
+    of_watch: Option<ClusterEpoch>,
 }
 
 /// What the other parts of the server know at one moment.
@@ -104,14 +112,14 @@ impl Decider {
         let Evidence { cached, pods: snapshot, watched, now } = evidence;
         let is_new_list = !self.verdicts.include_list_of(cached);
         if is_new_list {
-            self.verdicts.list = Some(list_of(cached));
+            self.verdicts.list = Some(CacheList::of(cached));
             self.has_changes = true;
         }
         if cached.is_forbidden() {
             return self.drop_all();
         }
 
-        let epochs = (snapshot.origins.epoch(), watched);
+        let epochs = Epochs { of_pods: snapshot.origins.epoch(), of_watch: watched };
         let has_other_epochs = mem::replace(&mut self.epochs, epochs) != epochs;
         let was_cache_current =
             mem::replace(&mut self.is_cache_current, cached.state == ObjectsState::Current);
@@ -123,7 +131,7 @@ impl Decider {
 
         // A list names the cluster of its epoch, too. A later change of the CA then holds up no read.
         if cached.last_list.is_some_and(|list| list.epoch == snapshot.origins.epoch()) {
-            self.is_cluster_of_pods(cached.cluster_uid(), evidence);
+            self.learn_cluster(cached.cluster_uid(), evidence);
         }
 
         let version = mem::replace(&mut self.version, cached.version);
@@ -179,7 +187,7 @@ impl Decider {
             self.schedule.succeed(name, start.began_at, 0);
             return Ok(());
         }
-        if !self.is_cluster_of_pods(answer.cluster.as_ref(), evidence) {
+        if self.learn_cluster(answer.cluster.as_ref(), evidence) != ClusterMatch::Same {
             self.schedule.fail(name, None, evidence.now);
             return Err(OtherCluster);
         }
@@ -277,7 +285,7 @@ impl Decider {
         let is_before_list = cached
             .consistent_list()
             .is_some_and(|list| since <= list.revision && list.epoch == pods.origins.epoch());
-        if is_before_list && self.is_cluster_of_pods(cached.cluster_uid(), evidence) {
+        if is_before_list && self.learn_cluster(cached.cluster_uid(), evidence) == ClusterMatch::Same {
             let namespace = cached.objects.get(name.as_str()).map(|object| of_cache(object, cached));
             self.decide(pod, namespace.as_ref());
         } else {
@@ -295,9 +303,9 @@ impl Decider {
             return self.set_verdict(pod.uid(), Some(Verdict::Unknown));
         };
 
-        let (uid, namespace_created) = namespace.object.identity();
+        let NamespaceIdentity { uid, created: namespace_created } = namespace.object.identity();
         let pod_created = PodView::of_metadata(pod.pod_bytes()).creation_timestamp();
-        if namespace_created > pod_created {
+        if is_younger(namespace_created, pod_created) {
             tracing::info!(
                 namespace = %pod.namespace(),
                 pod = %pod.name(),
@@ -320,9 +328,9 @@ impl Decider {
     /// Gives a static pod the namespace that has its name. If there is none, the pod keeps its last one.
     fn update_static_pod(&mut self, pod: &PodUid, name: &str, cached: &CachedObjects) {
         if let Some(object) = self.verdicts.ahead_of(cached, name) {
-            self.set_verdict(pod, Some(Verdict::Namespace(object.identity().0)));
+            self.set_verdict(pod, Some(Verdict::Namespace(object.identity().uid)));
         } else if let Some(object) = cached.objects.get(name) {
-            self.join(pod, object.identity().0, &of_cache(object, cached));
+            self.join(pod, object.identity().uid, &of_cache(object, cached));
         }
     }
 
@@ -338,7 +346,7 @@ impl Decider {
 
     /// Takes a state from the cache, if that namespace has pods and no newer state is known.
     fn adopt(&mut self, object: &Arc<ClusterObject>, cached: &CachedObjects) {
-        let (uid, _) = object.identity();
+        let uid = object.identity().uid;
         let Some(known) = self.verdicts.namespaces.get(&uid) else { return };
         // An equal state is taken, too, because it shares its memory with the cache.
         let is_outdated = known.object.version <= object.version || known.is_before_list_of(cached);
@@ -380,25 +388,31 @@ impl Decider {
         self.verdicts.set_namespace(uid, None);
     }
 
-    /// Whether the cluster with this UID is the one that the pods are of.
+    /// Takes the cluster with this UID for that of the pods, if it is the first answer of an epoch and the
+    /// watch of pods is open there. Returns how it compares with the cluster of the pods afterwards.
     ///
     /// After `kubeadm reset`, a read can reach the next cluster before the source of pods has noticed the
-    /// change. The first answer of an epoch names its cluster, if the watch of pods is open there.
-    fn is_cluster_of_pods(&mut self, cluster: Option<&NamespaceUid>, evidence: Evidence<'_>) -> bool {
-        let Some(epoch) = evidence.pods.origins.epoch() else { return false };
+    /// change.
+    fn learn_cluster(&mut self, cluster: Option<&NamespaceUid>, evidence: Evidence<'_>) -> ClusterMatch {
+        let Some(epoch) = evidence.pods.origins.epoch() else { return ClusterMatch::Unknown };
         if self.pods_cluster.epoch() != epoch {
             self.pods_cluster = ClusterIdentity::in_epoch(epoch);
         }
         let sign = ClusterSign::Namespace(cluster.cloned());
         match self.pods_cluster.compare(&sign) {
-            ClusterMatch::Same => true,
             ClusterMatch::Unknown if evidence.watched == Some(epoch) => {
                 self.pods_cluster.learn(sign);
-                true
+                ClusterMatch::Same
             }
-            ClusterMatch::Unknown | ClusterMatch::Other => false,
+            known => known,
         }
     }
+}
+
+/// Whether a namespace was created after a pod. A pod without a time of creation counts as older than each
+/// namespace that has one.
+fn is_younger(namespace_created: Option<i64>, pod_created: Option<i64>) -> bool {
+    namespace_created.is_some_and(|namespace| pod_created.is_none_or(|pod| namespace > pod))
 }
 
 impl<T> PodsByName<T> {

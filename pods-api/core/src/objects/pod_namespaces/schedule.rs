@@ -43,7 +43,7 @@ impl ReadSchedule {
             return None;
         }
         let (due, _) = self.due.first()?;
-        Some(*due).max(self.refused_until)
+        Some(not_before(*due, self.refused_until))
     }
 
     /// Returns a name to read now. The caller reports the end of that read.
@@ -70,7 +70,9 @@ impl ReadSchedule {
     pub(super) fn fail(&mut self, name: Namespace, retry_after: Option<Duration>, now: Instant) {
         let backoff = self.names.entry(name.clone()).or_default().get_or_insert_default();
         self.due.insert((now + backoff.next(retry_after), name));
-        self.refused_until = self.refused_until.max(retry_after.map(|delay| now + delay));
+        if let Some(delay) = retry_after {
+            self.refused_until = Some(not_before(now + delay, self.refused_until));
+        }
     }
 
     /// Ends each backoff, because the API server answers again.
@@ -80,6 +82,11 @@ impl ReadSchedule {
         }
         self.due = self.due.iter().map(|(due, name)| (now.min(*due), name.clone())).collect();
     }
+}
+
+/// Postpones `time` until `earliest`, if there is one.
+pub(super) fn not_before(time: Instant, earliest: Option<Instant>) -> Instant {
+    earliest.map_or(time, |earliest| time.max(earliest))
 }
 
 #[cfg(test)]

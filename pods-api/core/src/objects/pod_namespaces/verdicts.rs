@@ -19,8 +19,8 @@ pub(crate) struct Verdicts {
     pub(super) by_name: OrdSet<(Box<str>, Reverse<u64>, NamespaceUid)>,
     /// The cluster that a namespace has come from last.
     pub(super) cluster: Option<NamespaceUid>,
-    /// [`list_of`] the cache that the verdicts have taken into account. `None` before the first time.
-    pub(super) list: Option<(u64, bool)>,
+    /// The list that the verdicts have taken into account. `None` before the first time.
+    pub(super) list: Option<CacheList>,
 }
 
 /// What is known about the namespace of a pod.
@@ -62,7 +62,7 @@ impl Verdicts {
 
     /// Whether the verdicts have all that follows from the saved files and from the last list of the cache.
     pub(crate) fn include_list_of(&self, cached: &CachedObjects) -> bool {
-        self.list == Some(list_of(cached))
+        self.list == Some(CacheList::of(cached))
     }
 
     /// Like [`CachedObjects::get_or_deleted`], but never returns an older state than a read has.
@@ -77,7 +77,7 @@ impl Verdicts {
         }
         // If only a list has shown the deletion, the cache lacks the last changes before it.
         let deleted = cached.get_or_deleted(name, pods)?;
-        let read = self.namespace(&deleted.identity().0).filter(|read| read.version > deleted.version);
+        let read = self.namespace(&deleted.identity().uid).filter(|read| read.version > deleted.version);
         Some(read.unwrap_or(deleted))
     }
 
@@ -110,11 +110,21 @@ impl ProvenNamespace {
     /// Whether the cache has begun a consistent list after this state was known. The cache is then newer, even
     /// if its versions are lower, as after a restore of etcd.
     pub(super) fn is_before_list_of(&self, cached: &CachedObjects) -> bool {
-        cached.consistent_list().is_some_and(|list| self.read_at < Some(list.began_at))
+        let Some(list) = cached.consistent_list() else { return false };
+        // A state from the cache, or from an earlier process, is older than the list.
+        self.read_at.is_none_or(|read_at| read_at < list.began_at)
     }
 }
 
 /// Changes with each list of the cache, and when the cache has read its saved objects.
-pub(super) fn list_of(cached: &CachedObjects) -> (u64, bool) {
-    (cached.lists, cached.exist())
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct CacheList {
+    lists: u64,
+    has_objects: bool,
+}
+
+impl CacheList {
+    pub(super) fn of(cached: &CachedObjects) -> Self {
+        Self { lists: cached.lists, has_objects: cached.exist() }
+    }
 }

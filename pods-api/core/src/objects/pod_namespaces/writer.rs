@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::PodNamespaces;
 use super::decider::{Answer, Decider, Evidence, Read};
 use super::saved::SavedVerdicts;
-use crate::apiserver::{ApiServerError, Collection, HealthMonitor, Identity, Requests, Resource};
+use super::schedule::not_before;
+use crate::apiserver::{ApiResource, ApiServerError, ApiUser, Collection, HealthMonitor, Requests};
 use crate::objects::cached::SYSTEM_NAMESPACE;
 use crate::objects::follow::{RESTORE_TIMEOUT, collection};
 use crate::objects::{CachedObjects, ClusterObject, ClusterObjects};
@@ -47,11 +48,22 @@ pub(crate) struct VerdictWriter<'a> {
     loading: Option<BoxFuture<'a, Option<SavedVerdicts>>>,
     reads: FuturesUnordered<BoxFuture<'a, FinishedRead>>,
     finished: Option<FinishedRead>,
-    /// The state of the source of pods at the last update, and its count of attempts.
-    feed: (PodFeed, u64),
+    /// As it was at the last update.
+    feed: FeedState,
 }
 
-type FinishedRead = (Read, Result<Answer, ApiServerError>);
+/// The state of the source of pods.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct FeedState {
+    feed: PodFeed,
+    /// How often the source has tried to connect.
+    attempts: u64,
+}
+
+struct FinishedRead {
+    read: Read,
+    result: Result<Answer, ApiServerError>,
+}
 
 impl<'a> VerdictWriter<'a> {
     pub(crate) fn new(objects: &'a ClusterObjects, sources: PodSources) -> Self {
@@ -64,13 +76,13 @@ impl<'a> VerdictWriter<'a> {
         Self {
             objects,
             sources,
-            collection: collection(Resource::Namespaces, Identity::Own, None, limit, cached.clone()).into(),
+            collection: collection(ApiResource::Namespaces, ApiUser::Own, None, limit, cached.clone()).into(),
             cached,
             decider: Decider::default(),
             loading,
             reads: FuturesUnordered::new(),
             finished: None,
-            feed: Default::default(),
+            feed: FeedState::default(),
         }
     }
 
@@ -84,7 +96,7 @@ impl<'a> VerdictWriter<'a> {
     /// Drives the reads, and returns when there is something to decide. It is cancel safe.
     pub(crate) async fn until_due(&mut self) {
         let list_deadline = self.cached.borrow().start_deadline();
-        let due = self.decider.next_due().and_then(|due| Some(due).max(list_deadline));
+        let due = self.decider.next_due().map(|due| not_before(due, list_deadline));
         let is_loading = self.loading.is_some();
         tokio::select! {
             Some(finished) = self.reads.next() => self.finished = Some(finished),
@@ -102,9 +114,9 @@ impl<'a> VerdictWriter<'a> {
         let now = Instant::now();
         let facts = self.sources.facts.borrow_and_update();
         let watched = facts.watched_epoch(*self.sources.authorities.load_full());
-        let feed = (facts.feed, facts.attempts);
+        let feed = FeedState { feed: facts.feed, attempts: facts.attempts };
         drop(facts);
-        if feed != self.feed && feed.0 == PodFeed::Current {
+        if feed != self.feed && feed.feed == PodFeed::Current {
             self.decider.retry_now(now);
         }
         self.feed = feed;
@@ -114,7 +126,7 @@ impl<'a> VerdictWriter<'a> {
         let evidence = Evidence { cached: &cached, pods: &pods, watched, now };
         self.decider.update(evidence, changed_pods);
 
-        let problem = self.finished.take().and_then(|(read, result)| match result {
+        let problem = self.finished.take().and_then(|FinishedRead { read, result }| match result {
             Ok(answer) => self.decider.finish_read(read, &answer, evidence).err().map(|it| it.to_string()),
             Err(error) => {
                 self.decider.fail_read(read, error.retry_after(), now);
@@ -170,7 +182,7 @@ async fn request(
     read: Read,
 ) -> FinishedRead {
     let answer = timeout(READ_TIMEOUT, answer(objects, &api_server, &collection, &read.name)).await;
-    (read, answer.unwrap_or(Err(ApiServerError::Timeout(READ_TIMEOUT))))
+    FinishedRead { read, result: answer.unwrap_or(Err(ApiServerError::Timeout(READ_TIMEOUT))) }
 }
 
 /// Reads a namespace, and finds out which cluster has answered.
@@ -199,7 +211,7 @@ async fn answer(
         Some(cluster) => cluster,
         None => {
             let system = latest(SYSTEM_NAMESPACE).await?.filter(|it| &*it.name == SYSTEM_NAMESPACE);
-            system.map(|system| system.identity().0)
+            system.map(|system| system.identity().uid)
         }
     };
     Ok(Answer { namespace, cluster })

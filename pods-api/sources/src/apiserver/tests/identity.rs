@@ -1,11 +1,11 @@
 //! Tests of a source that impersonates its node.
 
-use pods_api_core::apiserver::Identity;
+use pods_api_core::apiserver::ApiUser;
 
 use super::*;
 
 fn as_node() -> ApiServerConfig {
-    ApiServerConfig { identity: Identity::Node(NODE.into()), ..config() }
+    ApiServerConfig { identity: ApiUser::Node(NODE.into()), ..config() }
 }
 
 fn summary(fixture: &Fixture) -> String {

@@ -24,7 +24,7 @@ const LAST_RETRY: Duration = Duration::from_secs(6);
 const MAX_SEARCHED: usize = 16;
 
 /// What the tracker reads from the machine.
-pub(super) trait ContainerFacts {
+pub(super) trait ContainerSource {
     /// The pod of a cgroup. `None` if it is not certain.
     fn pod_of(&self, cgroup: &PodCgroup, pods: &Snapshot) -> Option<PodUid>;
     /// See [`FirstProcess::find`].
@@ -113,7 +113,7 @@ impl ContainerTracker {
         tables: &KernelTables,
         pods: &Snapshot,
         changed_pods: &BTreeSet<PodUid>,
-        facts: &impl ContainerFacts,
+        facts: &impl ContainerSource,
         now: Instant,
     ) -> Vec<ContainerChange> {
         // Collect the containers that may have changed.
@@ -173,7 +173,7 @@ impl ContainerTracker {
     /// this does nothing in between.
     fn check_namespaces(
         &mut self,
-        facts: &impl ContainerFacts,
+        facts: &impl ContainerSource,
         now: Instant,
         due: &mut BTreeSet<ContainerId>,
     ) {
@@ -238,7 +238,7 @@ impl TrackedContainer {
         id: &ContainerId,
         tables: &KernelTables,
         pods: &Snapshot,
-        facts: &impl ContainerFacts,
+        facts: &impl ContainerSource,
     ) -> Option<ContainerEvent> {
         // IDs of cgroups only increase, so the oldest cgroup comes first.
         let mut cgroups: Vec<_> =
@@ -292,7 +292,7 @@ impl TrackedContainer {
         id: &ContainerId,
         cgroups: &[&PodCgroup],
         pod: Option<&Record>,
-        facts: &impl ContainerFacts,
+        facts: &impl ContainerSource,
     ) -> ProcessState {
         match self.process {
             ProcessState::Unknown => {

@@ -88,7 +88,7 @@ impl ModelNode {
     }
 }
 
-impl ContainerFacts for ModelNode {
+impl ContainerSource for ModelNode {
     fn pod_of(&self, cgroup: &PodCgroup, _: &Snapshot) -> Option<PodUid> {
         self.reads.update(|reads| reads + 1);
         PodPath::parse(&cgroup.path, &CgroupRoot::default())?.uid.usual_uid()
