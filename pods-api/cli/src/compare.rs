@@ -10,4 +10,4 @@ mod rules;
 
 pub use difference::{Difference, differences};
 pub use lists::{PodDifference, compare_lists};
-pub use rules::{ExpectedDifference, find_rule, has_early_phase};
+pub use rules::{ExpectedDifference, find_rule};

@@ -71,7 +71,7 @@ pub use selector::{Selector, SelectorError};
 pub use snapshot::Snapshot;
 pub use stats::{PUBLISH_SECONDS, PublishHistogram, StoreStats};
 pub use store::{PodStore, StoreConfig, StoreThread};
-pub use tombstone::{MAX_TOMBSTONES, Tombstone, Tombstones};
+pub use tombstone::{Tombstone, Tombstones};
 pub use update::{SourceId, SourcePod, Update};
 pub use writer::{EventSink, Now, StoreWriter};
 

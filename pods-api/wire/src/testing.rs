@@ -186,7 +186,8 @@ fn message_with_texts(
 
 /// Adds unknown fields to messages at every depth. Canonical bytes stay canonical.
 #[must_use]
-pub fn with_unknown_fields(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {
+#[cfg(test)]
+pub(crate) fn with_unknown_fields(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {
     let mut out = Vec::new();
     rewrite(&mut out, schema::pod(), pod, choices, &mut |fields, choices| {
         if choices.happens(64) {
@@ -224,7 +225,8 @@ pub fn renumbered(pod: &[u8], new: &dyn Fn(&str, u32) -> u32) -> Bytes {
 
 /// Returns a different encoding of the same pod: fields in another order, and messages in two parts.
 #[must_use]
-pub fn scrambled(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {
+#[cfg(test)]
+pub(crate) fn scrambled(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {
     let mut out = Vec::new();
     rewrite(&mut out, schema::pod(), pod, choices, &mut |fields, choices| {
         // The order of fields with different numbers has no meaning.
@@ -241,6 +243,7 @@ pub fn scrambled(pod: &[u8], choices: &mut Choices<'_>) -> Bytes {
 
 /// Copies a message. For each message in it, and last for the message itself, calls `change` with its encoded
 /// fields.
+#[cfg(test)]
 fn rewrite(
     out: &mut Vec<u8>,
     message: &'static MessageSchema,
@@ -366,11 +369,13 @@ pub fn plausible_json(seed: u64, scale: usize) -> Value {
 
 /// Generates a mask with one to four paths. Some contain `*` or a map key.
 #[must_use]
-pub fn mask_text(choices: &mut Choices<'_>) -> String {
+#[cfg(test)]
+pub(crate) fn mask_text(choices: &mut Choices<'_>) -> String {
     let paths: Vec<String> = (0..=choices.number_below(4)).map(|_| mask_path(choices)).collect();
     paths.join(",")
 }
 
+#[cfg(test)]
 fn mask_path(choices: &mut Choices<'_>) -> String {
     let mut path = String::new();
     let mut message = schema::pod();

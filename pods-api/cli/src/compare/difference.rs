@@ -23,12 +23,12 @@ pub struct Difference {
 
 impl Difference {
     /// Whether only one server lists the pod.
-    pub fn is_whole_pod(&self) -> bool {
+    pub(crate) fn is_whole_pod(&self) -> bool {
         self.field.is_empty()
     }
 
     /// Whether this server lists a static pod that the kubelet does not list.
-    pub fn is_extra_static_pod(&self) -> bool {
+    pub(crate) fn is_extra_static_pod(&self) -> bool {
         let is_static = |pod: &Value| pod["source"] == "file";
         self.is_whole_pod() && self.kubelet.is_none() && self.ours.as_ref().is_some_and(is_static)
     }

@@ -181,7 +181,7 @@ pub(super) fn find_rule_for_pods(
 }
 
 /// Whether a pod has a final phase although one of its containers runs.
-pub fn has_early_phase(pod: &Value) -> bool {
+pub(crate) fn has_early_phase(pod: &Value) -> bool {
     let phase = &pod["status"]["phase"];
     (phase == "Failed" || phase == "Succeeded")
         && containers(pod).any(|container| container["state"]["running"].is_object())

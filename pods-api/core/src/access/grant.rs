@@ -54,7 +54,7 @@ impl Operation {
     pub const ALL: [Self; 5] = [Self::List, Self::Get, Self::Watch, Self::Lookup, Self::Metadata];
 
     /// The operations that show pods.
-    pub const ON_PODS: [Self; 4] = [Self::List, Self::Get, Self::Watch, Self::Lookup];
+    pub(crate) const ON_PODS: [Self; 4] = [Self::List, Self::Get, Self::Watch, Self::Lookup];
 
     /// The name of the operation in rules.
     pub fn as_str(self) -> &'static str {
@@ -104,7 +104,7 @@ impl Grant {
     }
 
     /// Whether every operation on pods is allowed, and every field of every pod is visible.
-    pub fn is_unrestricted(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         Operation::ON_PODS.into_iter().all(|operation| self.allows(operation))
             && self.visible_fields.is_all()
             && self.namespaces.is_none()

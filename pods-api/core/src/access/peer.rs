@@ -195,7 +195,7 @@ impl Peer {
     }
 
     /// Whether the caller is a member of a group, by its effective or a supplementary one.
-    pub fn is_in_group(&self, gid: u32) -> bool {
+    pub(crate) fn is_in_group(&self, gid: u32) -> bool {
         self.gid == gid || self.groups.contains(&gid)
     }
 

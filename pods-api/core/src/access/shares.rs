@@ -214,7 +214,7 @@ impl Share {
     ///
     /// # Errors
     /// When the caller calls too often.
-    pub fn take_token(&self, class: RateClass) -> Result<(), RateLimited> {
+    pub(crate) fn take_token(&self, class: RateClass) -> Result<(), RateLimited> {
         self.buckets.take(class)
     }
 

@@ -69,7 +69,7 @@ impl PodChange {
     }
 
     /// The state before the change. `None` if the pod is new.
-    pub fn old_state(&self) -> Option<&Arc<Record>> {
+    pub(crate) fn old_state(&self) -> Option<&Arc<Record>> {
         if self.kind == ChangeKind::Deleted { Some(&self.record) } else { self.replaced.as_ref() }
     }
 

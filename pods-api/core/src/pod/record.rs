@@ -217,7 +217,7 @@ impl Record {
     }
 
     /// Like [`Record::get_message`], with the fields in `mask` only.
-    pub fn masked_get_message(&self, mask: &Mask) -> Bytes {
+    pub(crate) fn masked_get_message(&self, mask: &Mask) -> Bytes {
         if mask.is_all() {
             return self.get_message();
         }
@@ -253,7 +253,7 @@ impl Record {
     }
 
     /// Whether the selector matches this pod.
-    pub fn is_selected_by(&self, selector: &Selector) -> bool {
+    pub(crate) fn is_selected_by(&self, selector: &Selector) -> bool {
         selector.matches(&self.namespace, |key| self.labels.get(key).map(|value| &**value))
             && selector.fields().matches_on_node(self.pod_bytes(), || Some(self.node_name()))
     }
@@ -266,7 +266,7 @@ impl Record {
     }
 
     /// The pod as an element of ListPodsResponse: field 1 with tag and length.
-    pub fn list_element(&self) -> &[u8] {
+    pub(crate) fn list_element(&self) -> &[u8] {
         &self.buffer[usize::from(self.get_at) + MESSAGE_PREFIX_BYTES..]
     }
 
@@ -302,7 +302,7 @@ impl Record {
 
     /// The bytes before the Pod in an ADDED event of v1alpha1: the gRPC prefix, the type, and the pod's tag
     /// and length.
-    pub fn added_head(&self) -> Bytes {
+    pub(crate) fn added_head(&self) -> Bytes {
         self.buffer.slice(..usize::from(self.modified_at))
     }
 
@@ -311,7 +311,7 @@ impl Record {
     }
 
     /// Like [`Record::added_head`], for MODIFIED.
-    pub fn modified_head(&self) -> Bytes {
+    pub(crate) fn modified_head(&self) -> Bytes {
         self.buffer.slice(usize::from(self.modified_at)..usize::from(self.get_at))
     }
 

@@ -91,7 +91,8 @@ impl PodSketch {
     }
 
     /// Sets `spec.hostNetwork`.
-    pub fn on_host_network(mut self) -> Self {
+    #[cfg(test)]
+    pub(crate) fn on_host_network(mut self) -> Self {
         self.is_on_host_network = true;
         self
     }

@@ -17,7 +17,7 @@ use super::index::Index;
 use super::record::Record;
 
 /// The maximum number of tombstones.
-pub const MAX_TOMBSTONES: usize = 4096;
+pub(crate) const MAX_TOMBSTONES: usize = 4096;
 const _: () = assert!(MAX_TOMBSTONES >= 2 * crate::sizing::supported_node::PODS);
 
 /// The most bytes that the records of all tombstones may hold.

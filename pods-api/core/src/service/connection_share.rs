@@ -71,13 +71,13 @@ impl ConnectionShare {
     }
 
     /// Updates how much memory the connection uses for unfinished requests and unread answers.
-    pub fn set_bytes(&mut self, bytes: usize) {
+    pub(crate) fn set_bytes(&mut self, bytes: usize) {
         self.bytes.set(bytes - bytes % COUNTED_BYTES);
     }
 
     /// Whether the connection uses so much memory that the share counts it.
     #[must_use]
-    pub fn has_counted_bytes(&self) -> bool {
+    pub(crate) fn has_counted_bytes(&self) -> bool {
         self.bytes.amount() > 0
     }
 

@@ -100,7 +100,7 @@ impl LookupKey {
 
     /// Whether this is a process. To find its pod, the server reads `/proc`, which can take milliseconds.
     #[must_use]
-    pub fn is_process(&self) -> bool {
+    pub(crate) fn is_process(&self) -> bool {
         matches!(self, Self::Process(_) | Self::NodeProcess(_))
     }
 

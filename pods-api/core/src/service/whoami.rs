@@ -24,7 +24,7 @@ pub struct CallerPod {
 impl Service {
     /// Returns the rule that admits a caller. `None` if there is none, or if the server cannot decide yet.
     #[must_use]
-    pub fn rule_of<'a>(&self, caller: &'a Caller) -> Option<&'a str> {
+    pub(crate) fn rule_of<'a>(&self, caller: &'a Caller) -> Option<&'a str> {
         caller.grant(&self.policy, &self.store).ok().map(|grant| &*grant.rule)
     }
 

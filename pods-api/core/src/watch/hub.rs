@@ -196,7 +196,7 @@ impl Hub {
     }
 
     /// Undoes one [`Hub::add_waker`].
-    pub fn remove_waker(&self, id: WakerId) {
+    pub(crate) fn remove_waker(&self, id: WakerId) {
         self.state.wakers.remove(id);
     }
 

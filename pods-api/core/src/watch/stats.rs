@@ -39,7 +39,7 @@ impl HubStats {
 
     /// Memory that old states of pods used in the history at the last publication.
     #[must_use]
-    pub fn history_bytes(&self) -> u64 {
+    pub(crate) fn history_bytes(&self) -> u64 {
         self.history_bytes.load(Ordering::Relaxed)
     }
 

@@ -58,13 +58,13 @@ impl View {
 
     /// Removes all fields that are not in `fields`, even those that [`View::new`] adds.
     #[must_use]
-    pub fn restricted_to(self, fields: &Mask) -> Self {
+    pub(crate) fn restricted_to(self, fields: &Mask) -> Self {
         Self { mask: self.mask.intersection(fields), ..self }
     }
 
     /// Adds the revision to each event, so that the client can continue after it.
     #[must_use]
-    pub fn with_revisions(self) -> Self {
+    pub(crate) fn with_revisions(self) -> Self {
         Self { has_revisions: true, ..self }
     }
 

@@ -127,7 +127,7 @@ impl Watcher {
     }
 
     /// Counts the watch as dropped. For a watch that is closed because its client does not read.
-    pub fn count_stalled(&self) {
+    pub(crate) fn count_stalled(&self) {
         // A slow watch was counted when it stopped reading the log.
         if self.tail.is_some() {
             self.hub.stats.count_dropped();

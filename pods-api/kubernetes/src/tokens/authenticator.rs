@@ -100,7 +100,7 @@ impl Authenticator {
     }
 
     /// Whether this is the host token.
-    pub fn is_host_token(&self, text: &str) -> bool {
+    pub(crate) fn is_host_token(&self, text: &str) -> bool {
         // The time that it takes to compare digests says nothing about the token.
         digest_of(text) == digest_of(&self.host_token)
     }
@@ -228,7 +228,7 @@ impl Authenticator {
     }
 
     /// Reads the keys immediately, and again every hour. Never returns.
-    pub async fn keep_keys_current(&self) {
+    pub(crate) async fn keep_keys_current(&self) {
         loop {
             let is_current = self.keys.refresh(&self.requests).await;
             sleep(if is_current { KEYS_LIFETIME } else { KEYS_INTERVAL }).await;

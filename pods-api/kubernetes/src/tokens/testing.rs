@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 /// The issuer of the tokens.
-pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
+pub(crate) const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
 /// The audience of the API server. As on EKS, it differs from the issuer.
-pub const AUDIENCE: &str = "https://kubernetes.default.svc";
+pub(crate) const AUDIENCE: &str = "https://kubernetes.default.svc";
 
 /// A key that signs tokens.
 #[derive(Debug)]
@@ -154,7 +154,8 @@ impl TokenApiServer {
     }
 
     /// How often the keys were requested.
-    pub fn key_requests(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn key_requests(&self) -> usize {
         lock(&self.answers).key_requests
     }
 

@@ -10,29 +10,29 @@ impl ErrorCode {
     /// No error.
     pub const NO_ERROR: Self = Self(0x0);
     /// The peer has violated the protocol.
-    pub const PROTOCOL_ERROR: Self = Self(0x1);
+    pub(crate) const PROTOCOL_ERROR: Self = Self(0x1);
     /// This side has failed.
-    pub const INTERNAL_ERROR: Self = Self(0x2);
+    pub(crate) const INTERNAL_ERROR: Self = Self(0x2);
     /// The peer has exceeded a flow-control window.
-    pub const FLOW_CONTROL_ERROR: Self = Self(0x3);
+    pub(crate) const FLOW_CONTROL_ERROR: Self = Self(0x3);
     /// The peer has not acknowledged SETTINGS in time.
-    pub const SETTINGS_TIMEOUT: Self = Self(0x4);
+    pub(crate) const SETTINGS_TIMEOUT: Self = Self(0x4);
     /// A frame has arrived for a closed stream.
-    pub const STREAM_CLOSED: Self = Self(0x5);
+    pub(crate) const STREAM_CLOSED: Self = Self(0x5);
     /// A frame has an invalid size.
-    pub const FRAME_SIZE_ERROR: Self = Self(0x6);
+    pub(crate) const FRAME_SIZE_ERROR: Self = Self(0x6);
     /// The request was not processed, and can be retried.
     pub const REFUSED_STREAM: Self = Self(0x7);
     /// The stream is not needed any more.
     pub const CANCEL: Self = Self(0x8);
     /// The state of the field compression is lost.
-    pub const COMPRESSION_ERROR: Self = Self(0x9);
+    pub(crate) const COMPRESSION_ERROR: Self = Self(0x9);
     /// The connection of a CONNECT request has failed.
-    pub const CONNECT_ERROR: Self = Self(0xa);
+    pub(crate) const CONNECT_ERROR: Self = Self(0xa);
     /// The peer causes too much load.
     pub const ENHANCE_YOUR_CALM: Self = Self(0xb);
     /// The transport is not secure enough.
-    pub const INADEQUATE_SECURITY: Self = Self(0xc);
+    pub(crate) const INADEQUATE_SECURITY: Self = Self(0xc);
     /// HTTP/1.1 is required.
     pub const HTTP_1_1_REQUIRED: Self = Self(0xd);
 

@@ -22,11 +22,11 @@ impl FrameKind {
     pub const PRIORITY: Self = Self(0x2);
     pub const RST_STREAM: Self = Self(0x3);
     pub const SETTINGS: Self = Self(0x4);
-    pub const PUSH_PROMISE: Self = Self(0x5);
+    pub(crate) const PUSH_PROMISE: Self = Self(0x5);
     pub const PING: Self = Self(0x6);
     pub const GOAWAY: Self = Self(0x7);
     pub const WINDOW_UPDATE: Self = Self(0x8);
-    pub const CONTINUATION: Self = Self(0x9);
+    pub(crate) const CONTINUATION: Self = Self(0x9);
 }
 
 /// Frame flags. The meaning of a bit depends on the frame type.
