@@ -4,6 +4,8 @@
 //! This crate creates the parts of the server and connects them. It has no stable interface, and `main` calls
 //! only [`run`]. To write an agent, use `pods-api-client`.
 //!
+//! It must not know the rules for a pod's status, or how a request is answered.
+//!
 //! # Crates
 //!
 //! | Crate | Has | Uses |

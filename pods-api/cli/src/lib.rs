@@ -3,6 +3,8 @@
 //!
 //! `get pods` and `get containers` also work with the kubelet's own Pods API. Each command uses one thread.
 //!
+//! It must not know the state of a running server, other than by asking it.
+//!
 //! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds
 //! the helpers that the fuzz targets use.
 

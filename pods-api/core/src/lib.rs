@@ -3,6 +3,8 @@
 //! `pods-api-sources` sends the store its updates. To follow a pod from there to a socket, read the files in
 //! the order that `docs/contributing/architecture.md` gives.
 //!
+//! It must not know a container runtime, the eBPF programs or the Kubernetes API that the server offers.
+//!
 //! This crate is a part of the program `pods-api`, and has no stable interface. The feature `testing` adds
 //! the helpers that the tests of the other crates use.
 //!

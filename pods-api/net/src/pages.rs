@@ -3,7 +3,8 @@
 //! A socket that has a reference to a page reads it when the client reads, and nothing reports when that was.
 //! The allocator could have given the memory to the answer for another caller by then. So such bytes are in
 //! mappings of their own, in which **each byte is written only once**. After a mapping is removed, the kernel
-//! keeps each page until no socket refers to it.
+//! keeps each page until no socket refers to it. So it keeps up to 64 KiB of unread data for a closed
+//! connection until the client closes it, too, and nothing here limits the number of such sockets.
 //!
 //! The bytes travel as ordinary [`Bytes`], which other modules can slice and queue. The transport recognizes
 //! them by their address, with [`SealedPages`].

@@ -4,6 +4,8 @@
 //!
 //! The build script compiles the eBPF programs, which `kernel` embeds.
 //!
+//! It must not know which clients read the pods, or through which API.
+//!
 //! This crate is a part of the program `pods-api`, and has no stable interface.
 
 #![deny(unsafe_code)]

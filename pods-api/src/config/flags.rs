@@ -146,9 +146,11 @@ pub(crate) struct ServeArgs {
     /// a denied call can show the value
     #[arg(long, env = "PODS_API_CHART_ACCOUNTS", value_name = "VALUE", help_heading = ACCESS)]
     pub(super) chart_accounts: Option<String>,
-    /// Cgroup below which the pods of this node are, like the kubelet's cgroupRoot. Set it if the node runs
-    /// in a pod of another cluster or in user.slice. It also keeps other users' cgroups from being taken for
-    /// pods
+    /// Cgroup below which the pods of this node are, such as /kubepods.slice. /proc/PID/cgroup of any
+    /// container shows it. By default, a cgroup that is named like a pod's counts anywhere, if only root can
+    /// have created it. Set this if the node runs in a pod of another cluster, which would else be taken for
+    /// the pod of every caller, or if it is rootless, with its pods in user.slice. In a container, the server
+    /// then needs the node's /sys/fs/cgroup
     #[arg(long, env = "PODS_API_CGROUP_ROOT", default_value = "/", value_name = "PATH", help_heading = ACCESS,
           value_parser = parse_cgroup_root)]
     pub(super) cgroup_root: CgroupRoot,

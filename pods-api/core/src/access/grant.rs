@@ -1,4 +1,23 @@
 //! What an access rule allows its callers.
+//!
+//! # What a call needs
+//!
+//! - To distinguish pods, a watch needs `metadata.name`, `metadata.namespace` and `metadata.uid`.
+//!   `/Pods/WatchPods` also needs `metadata.deletionTimestamp`.
+//! - A selector or a lookup needs the field that it compares, because the result would reveal it. Lookups by
+//!   UID, process or cgroup need no visible field.
+//! - `Lookup` names the container only if `status.containerStatuses.containerID` and `.name` are visible.
+//! - A watch of containers needs the method `watch`, the field `metadata.uid`, and `containerID` in all three
+//!   lists of container statuses. It has images only if `image` is visible in all three lists of the spec.
+//! - `Watchers` needs `watch`. A restricted caller sees only its own watches there, and no details in `Status`.
+//! - `WhoAmI`, health checks and reflection need no rule.
+//!
+//! # What stays visible
+//!
+//! Revisions show that something has changed. A selector on `spec.nodeName` confirms the node name. The
+//! creation time of a static pod follows from its other times. `Lookup` names init and ephemeral containers
+//! like other containers, and says whether a pod has released its IP. Its errors can contain a pod UID, and
+//! can say that a pod uses the host network.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //! connection owns the queue.
 //!
 //! A slow watch ends or coalesces by the rules of [`Watcher`](super::Watcher).
+//!
+//! Such a watch remembers what it has sent. That memory counts with its caller's unread answers, as its queue
+//! does. When the caller has used up that share, each of its watches ends that holds more than an equal part.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;

@@ -15,6 +15,11 @@
 //!
 //! Sequentially consistent fences could replace the lock, but they are harder to understand, and faster only
 //! when a watch is opened.
+//!
+//! The events of all watches can take `--max-pinned-bytes`. Beyond half of that, no more copies of events are
+//! kept for each field mask, and an event is encoded when a client is ready for it. Beyond the limit, the
+//! slowest watches of the caller that is furthest behind end. Watches also end if one burst has too many
+//! events for all masks together, by default over a million.
 
 use std::sync::Arc;
 use std::task::Waker;
