@@ -1,5 +1,7 @@
 //! Types that the eBPF programs and the server share: events in the ring buffer and entries of the maps.
 //!
+//! It must not know the standard library, because the eBPF programs have none.
+//!
 //! Every type is `repr(C)` and has no padding, so that the kernel and the server agree on each byte.
 //! Assertions check this at compile time. Numbers are in the machine's byte order.
 //! `docs/reference/bpf-map.md` documents the map that other programs can read.

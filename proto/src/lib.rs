@@ -1,6 +1,8 @@
 //! Messages, clients and servers that are generated from the `.proto` files in this directory, and their
 //! descriptor set.
 //!
+//! It must not know the server, because agents use it, too.
+//!
 //! Field masks, the conversion to JSON and server reflection use the descriptor set.
 //!
 //! The types follow their schema, so a later version can add fields and values. Construct a message with

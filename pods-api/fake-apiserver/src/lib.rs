@@ -1,6 +1,8 @@
 //! An API server for tests. It serves pods, nodes and namespaces as a real one does, in protobuf and JSON,
 //! and has the faults that a test asks for.
 //!
+//! It must not know the server that it tests.
+//!
 //! One handler, [`FakeApiServer::answer`], has two transports. [`FakeApiServer::connect`] speaks HTTP in
 //! memory, so that a test can pause the clock. [`FakeApiServer::listen`] speaks TLS on loopback, for the
 //! program `pods-api`.
