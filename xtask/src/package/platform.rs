@@ -71,13 +71,13 @@ impl Platform {
         Ok(directory.join(profile).join("pods-api"))
     }
 
-    /// Builds pods-experiments with [`DIST`], and returns its path.
+    /// Builds pods-experiments with the profile `release`, and returns its path.
     pub(crate) fn build_experiments(&self) -> Result<PathBuf> {
         // It turns on the feature `testing`, which the server would get in the same command. Beside the
         // server's package, the other dependencies keep their features, and are not compiled again.
-        let (mut cargo, directory) = self.build_command(DIST);
+        let (mut cargo, directory) = self.build_command("release");
         run(cargo.args(["--package=pods-experiments", "--bin=pods-experiments"]))?;
-        Ok(directory.join(DIST).join("pods-experiments"))
+        Ok(directory.join("release/pods-experiments"))
     }
 
     /// Returns the path of the eBPF object in the program of a release.

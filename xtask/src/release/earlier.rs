@@ -8,7 +8,6 @@ use anyhow::{Context as _, Result};
 use pods_api_testnode::programs::cache_directory;
 
 use crate::cache;
-use crate::package::DIST;
 use crate::shell::{cargo, go, in_root, run, say, target};
 
 /// The commit of each release, the oldest first. `pods-api/tests/release` has what each has stored.
@@ -27,7 +26,7 @@ pub(crate) fn last_files() -> Result<PathBuf> {
 
 /// Returns the program of the last release, with optimisation.
 pub(crate) fn last_optimised() -> Result<PathBuf> {
-    Ok(build(&cache_directory().join("releases/optimised"), DIST, DIST)?.join("pods-api"))
+    Ok(build(&cache_directory().join("releases/release"), "release", "release")?.join("pods-api"))
 }
 
 /// Returns the example agent of the last release, which has the Go library of that release.
