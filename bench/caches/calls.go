@@ -8,18 +8,18 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	utilnet "k8s.io/apimachinery/pkg/util/net"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // The value of INITIAL_SYNC_COMPLETE in WatchPodsEvent.type.
@@ -35,7 +35,11 @@ func repeat(name string) {
 	case "ListPods":
 		call = listPods(dial(*socket))
 	case "GetPod":
-		call = getPods()
+		call = getPods("/v1alpha1.Pods/GetPod")
+	case "Lookup":
+		call = getPods("/podsapi.v1.Node/Lookup")
+	case "event":
+		call = changePods()
 	case "WatchPods":
 		call = watchPods
 	case "protobuf":
@@ -44,11 +48,20 @@ func repeat(name string) {
 		call = list("application/json")
 	case "get":
 		call = get()
+	case "gets":
+		call = gets()
+	case "lookups":
+		call = lookups()
+	case "streaming list":
+		call = streamingList()
 	default:
 		log.Fatalf("unknown call %q", name)
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		if *mask != "" {
+			ctx = metadata.AppendToOutgoingContext(ctx, "x-kubernetes-fieldmask", *mask)
+		}
 		start := cpuTime()
 		pods := call(ctx)
 		cancel()
@@ -88,23 +101,53 @@ func decodedPods(ctx context.Context, connection *grpc.ClientConn) (pods []corev
 	return pods
 }
 
-// getPods calls GetPod for about a second. It pauses, because both servers accept at most 100 calls a second.
-func getPods() caller {
+// series makes calls for random pods, for about a second. It pauses, because the servers accept at most 100 calls a second.
+func series(list func(context.Context) []corev1.Pod, call func(context.Context, *corev1.Pod)) caller {
 	const calls = 80
-	// A list would widen the flow-control windows of the connection.
-	connection, lister := dial(*socket), dial(*socket)
 	var pods []corev1.Pod
 	return func(ctx context.Context) int {
 		if pods == nil {
-			pods = decodedPods(ctx, lister)
+			pods = list(ctx)
 		}
 		for range calls {
 			time.Sleep(11 * time.Millisecond)
-			// The first field of a GetPodRequest is the UID.
-			request := wrapperspb.String(string(pods[rand.IntN(len(pods))].UID))
-			check(connection.Invoke(ctx, "/v1alpha1.Pods/GetPod", request, &emptypb.Empty{}))
+			call(ctx, &pods[rand.IntN(len(pods))])
 		}
 		return calls
+	}
+}
+
+// getPods calls GetPod or Lookup. The first field of both requests is the UID.
+func getPods(method string) caller {
+	// A list would widen the flow-control windows of the connection.
+	connection, lister := dial(*socket), dial(*socket)
+	list := func(ctx context.Context) []corev1.Pod { return decodedPods(ctx, lister) }
+	return series(list, func(ctx context.Context, pod *corev1.Pod) {
+		check(connection.Invoke(ctx, method, wrapperspb.String(string(pod.UID)), &emptypb.Empty{}))
+	})
+}
+
+// changePods changes a label of ten pods at the API server, and waits for each event of a watch that stays open.
+func changePods() caller {
+	const changes = 10
+	api := podClient("", "default")
+	var events chan event
+	var pods []corev1.Pod
+	return func(ctx context.Context) int {
+		if events == nil {
+			fields, _ := metadata.FromOutgoingContext(ctx)
+			events = watchEvents(metadata.NewOutgoingContext(context.Background(), fields), dial(*socket))
+			pods = decodedPods(ctx, dial(*socket))
+		}
+		for range changes {
+			time.Sleep(50 * time.Millisecond)
+			value := strconv.FormatUint(rand.Uint64(), 10)
+			patch := []byte(`{"metadata": {"labels": {"change": "` + value + `"}}}`)
+			_, err := api.Patch(ctx, pods[rand.IntN(len(pods))].Name, types.MergePatchType, patch, metav1.PatchOptions{})
+			check(err)
+			waitFor(events, "a changed label", func(pod *corev1.Pod) bool { return pod.Labels["change"] == value })
+		}
+		return changes
 	}
 }
 
@@ -129,31 +172,4 @@ func watch(ctx context.Context, connection *grpc.ClientConn) grpc.ClientStream {
 	check(stream.SendMsg(&emptypb.Empty{}))
 	check(stream.CloseSend())
 	return stream
-}
-
-// get uses client-go, and closes the connection after each call.
-func get() caller {
-	config := restConfig()
-	httpClient, err := rest.HTTPClientFor(config)
-	check(err)
-	client, err := kubernetes.NewForConfigAndClient(config, httpClient)
-	check(err)
-	return func(ctx context.Context) int {
-		_, err := client.CoreV1().Pods("default").Get(ctx, *podName, metav1.GetOptions{})
-		check(err)
-		utilnet.CloseIdleConnectionsFor(httpClient.Transport)
-		return 1
-	}
-}
-
-// list uses client-go. Without a content type, client-go prefers protobuf.
-func list(contentType string) caller {
-	config := restConfig()
-	config.ContentType = contentType
-	client := kubernetes.NewForConfigOrDie(config).CoreV1().Pods("")
-	return func(ctx context.Context) int {
-		pods, err := client.List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + *node})
-		check(err)
-		return len(pods.Items)
-	}
 }

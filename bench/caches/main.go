@@ -9,6 +9,7 @@ import (
 	"log"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -26,14 +27,13 @@ var (
 	kubeconfig = flag.String("kubeconfig", "", "the configuration of client-go")
 	socket     = flag.String("socket", "", "the UNIX socket of the server, without a kubeconfig")
 	node       = flag.String("node", "", "the node whose pods client-go reads; without it, the library runs")
-	callName   = flag.String("call", "", "ListPods, GetPod or WatchPods with grpc-go, or with client-go: protobuf or json for a list, or get; or trace, events or latencies")
+	callName   = flag.String("call", "", "a call that calls.go names; or trace, events or latencies")
 	podName    = flag.String("name", "", "the pod of a get")
 	token      = flag.String("token", "", "a token to show instead of the client certificate of the kubeconfig")
-	mask       = flag.String("mask", "", "the field mask of the library")
+	mask       = flag.String("mask", "", "the field mask")
 	kubelet    = flag.String("kubelet", "", "the kubelet's socket, for latencies")
-	samples    = flag.Int("samples", 0, "the calls of each kind in a round of latencies")
-	kills      = flag.Int("kills", 0, "the containers to kill in a round of latencies")
-	cgroup     = flag.String("cgroup", "", "the directory of the cgroup that the client joins for latencies")
+	cgroup     = flag.String("cgroup", "", "the directory of a cgroup that never waits for a CPU, for latencies")
+	join       = flag.String("join", "", "the directories of the cgroups to run in, separated by commas")
 )
 
 type cost struct {
@@ -45,6 +45,9 @@ type cost struct {
 
 func main() {
 	flag.Parse()
+	for _, directory := range strings.FieldsFunc(*join, func(r rune) bool { return r == ',' }) {
+		check(os.WriteFile(filepath.Join(directory, "cgroup.procs"), []byte("0"), 0))
+	}
 	if *callName == "trace" {
 		trace(context.Background())
 		return
@@ -54,7 +57,7 @@ func main() {
 		return
 	}
 	if *callName == "latencies" {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Hour)
 		defer cancel()
 		latencies(ctx)
 		return
@@ -107,8 +110,8 @@ func restConfig() *rest.Config {
 // The informer has the defaults of client-go: it keeps whole pods, and has no index of containers or addresses.
 func newInformer() cache.SharedIndexInformer {
 	config := restConfig()
-	onNode := informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = "spec.nodeName=" + *node })
-	factory := informers.NewSharedInformerFactoryWithOptions(kubernetes.NewForConfigOrDie(config), 0, onNode)
+	ofNode := informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = "spec.nodeName=" + *node })
+	factory := informers.NewSharedInformerFactoryWithOptions(kubernetes.NewForConfigOrDie(config), 0, ofNode)
 	return factory.Core().V1().Pods().Informer()
 }
 

@@ -4,6 +4,8 @@
 //!
 //! The node is a [`TestNode`]. Nothing else on it changes pods, so a server at rest has nothing to report.
 
+mod agent_calls;
+mod agent_pod;
 mod caches;
 mod dense;
 mod first_sight;
@@ -33,6 +35,8 @@ use pods_bench::units::{Unit, bytes};
 
 use crate::report::{Experiment, Figures};
 use crate::setup::ExperimentSetup;
+pub(crate) use agent_calls::{AgentOptions, agent};
+pub(crate) use agent_pod::CHART_ENTRY;
 pub(crate) use dense::{DenseOptions, dense};
 use go_client::GoClient;
 pub(crate) use informers::{InformerOptions, informers};

@@ -11,8 +11,8 @@ use pods_bench::commands::{TargetOptions, connect};
 use pods_bench::process::raise_descriptor_limit;
 
 use crate::cluster::{
-    ClusterOptions, DenseOptions, InformerOptions, NewPodOptions, ShipperOptions, SocketOptions, cluster,
-    dense, informers, new_pods, shipper, socket,
+    AgentOptions, ClusterOptions, DenseOptions, InformerOptions, NewPodOptions, ShipperOptions,
+    SocketOptions, agent, cluster, dense, informers, new_pods, shipper, socket,
 };
 use crate::compare::{CompareOptions, compare};
 use crate::density::{DensityOptions, density};
@@ -57,6 +57,8 @@ enum Command {
     Socket(ExperimentCommand<SocketOptions>),
     /// Compare pods-api with the kubelet on a Kubernetes node with many pods. Needs root.
     Cluster(ExperimentCommand<ClusterOptions>),
+    /// Measure what the calls of an agent with an entry cost, beside those of root and at other servers. Needs root.
+    Agent(ExperimentCommand<AgentOptions>),
     /// Measure what pods-api costs a Kubernetes node with many running pods and short jobs. Needs root.
     Dense(ExperimentCommand<DenseOptions>),
     /// Compare pods-api with the API server, both with many informers. Needs root.
@@ -101,6 +103,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         Command::Lookups(command) => command.execute(|(), setup| lookups(setup))?,
         Command::Socket(command) => command.execute(socket)?,
         Command::Cluster(command) => command.execute(cluster)?,
+        Command::Agent(command) => command.execute(agent)?,
         Command::Dense(command) => command.execute(dense)?,
         Command::Informers(command) => command.execute(informers)?,
         Command::Shipper(command) => command.execute(shipper)?,

@@ -23,6 +23,37 @@ pub(crate) struct PodPlan {
     pub(crate) pod_bytes: usize,
 }
 
+/// Where a pod has most of its bytes.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Filling {
+    /// In environment variables, which the profile `redacted` hides.
+    Environment,
+    /// In annotations, which it shows.
+    Annotations,
+}
+
+impl Filling {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Environment => "the environment",
+            Self::Annotations => "annotations",
+        }
+    }
+
+    /// Moves the bytes of a generated pod there.
+    pub(crate) fn apply(self, pod: &mut Value) {
+        if matches!(self, Self::Environment) {
+            return;
+        }
+        let variables = pod["spec"]["containers"][0]["env"].take();
+        for variable in variables.as_array().into_iter().flatten() {
+            if let (Some(name), Some(value)) = (variable["name"].as_str(), variable["value"].as_str()) {
+                pod["metadata"]["annotations"][name] = value.into();
+            }
+        }
+    }
+}
+
 /// Parses the number and the size of the pods of a node.
 pub(crate) fn parse_node(text: &str) -> Result<(usize, usize), String> {
     let parsed = text.split_once('x').and_then(|(pods, size)| Some((pods.parse().ok()?, size.parse().ok()?)));

@@ -334,6 +334,13 @@ fn informers_on_a_kubernetes_node_follow_both_servers() {
     assert_budgets_are_measured(&informers);
 }
 
+#[test]
+#[ignore = "cargo xtask release runs it"]
+fn agent_on_a_kubernetes_node_makes_each_call() {
+    let Some(agent) = run_on_kubernetes_node("agent", &["--pods=20", "--calls=1"]) else { return };
+    assert_budgets_are_measured(&agent);
+}
+
 /// The experiment itself fails unless both enrichers give the same number of attributes.
 #[test]
 #[ignore = "cargo xtask release runs it"]

@@ -10,7 +10,7 @@ use std::time::{Instant, SystemTime};
 use anyhow::{Context as _, Result};
 use clap::Args;
 
-use crate::package::{DIST, Platform};
+use crate::package::Platform;
 use crate::release;
 use crate::setup::{self, Purpose};
 use crate::shell::{exit_code, in_root, read_output, say, status, target};
@@ -19,7 +19,7 @@ const DOCUMENT: &str = "docs/concepts/performance.md";
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
 /// needs several callers that the server can distinguish.
-const EXPERIMENTS: [(&str, bool); 18] = [
+const EXPERIMENTS: [(&str, bool); 19] = [
     ("compare", false),
     ("density", false),
     ("namespaces", true),
@@ -32,6 +32,7 @@ const EXPERIMENTS: [(&str, bool); 18] = [
     ("lookups", true),
     ("socket", true),
     ("cluster", true),
+    ("agent", true),
     ("dense", true),
     ("informers", true),
     ("shipper", true),
@@ -76,6 +77,7 @@ pub(crate) fn execute(arguments: &BenchArguments) -> Result<ExitCode> {
             "new-pods",
             "socket",
             "cluster",
+            "agent",
             "dense",
             "informers",
             "shipper",
@@ -91,7 +93,8 @@ pub(crate) fn execute(arguments: &BenchArguments) -> Result<ExitCode> {
     if is_root && is_wanted("chart") {
         setup::ensure(Purpose::Chart)?;
     }
-    let server = Platform::Native.build(DIST)?;
+    // The Dockerfile builds with this profile.
+    let server = Platform::Native.build("release")?;
     let experiments = Platform::Native.build_experiments()?;
     // Sources without git can be measured, but not published.
     let commit =

@@ -81,7 +81,13 @@ impl GoCaller {
     }
 
     pub(super) fn next_result<T: serde::de::DeserializeOwned>(&mut self) -> anyhow::Result<T> {
-        writeln!(self.child.stdin.as_mut().expect("it is a pipe")).context("the client in Go has ended")?;
+        self.ask("")
+    }
+
+    /// Sends the program a line, and returns its answer.
+    pub(super) fn ask<T: serde::de::DeserializeOwned>(&mut self, line: &str) -> anyhow::Result<T> {
+        writeln!(self.child.stdin.as_mut().expect("it is a pipe"), "{line}")
+            .context("the client in Go has ended")?;
         let mut line = String::new();
         BufReader::new(self.child.stdout.as_mut().expect("it is a pipe")).read_line(&mut line)?;
         serde_json::from_str(&line).context("the client in Go has failed")

@@ -1,7 +1,8 @@
-//! The latency of pods-api and of the kubelet with grpc-go: of single calls, and from an exit to its event.
+//! The latency of pods-api and of the kubelet with grpc-go: of single calls, and from a change to its event. For
+//! changes, an informer at the API server is the third.
 //!
-//! The kubelet and containerd are in a cgroup beside `kubepods`, as on a node with systemd. The client and
-//! the control plane are in a third one, with so much weight that they never wait.
+//! The kubelet and containerd are in a cgroup beside `kubepods`, as on a node with systemd. The control plane
+//! is in a third one, with so much weight that it never waits. The client is there, too, or in an agent's pod.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +15,8 @@ use pods_bench::measure::Latency;
 use pods_bench::units::Unit;
 
 use super::KUBELET_SOCKET;
-use super::go_client::{GoCaller, GoClient};
+use super::agent_pod::AgentPod;
+use super::go_client::{AT_API_SERVER, GoCaller, GoClient};
 use crate::report::{Figures, PODS_API};
 use crate::setup::ExperimentSetup;
 
@@ -23,18 +25,20 @@ pub(super) const AT_REST: &str = "at rest";
 const SYSTEM_SLICE: &str = "system.slice";
 
 /// How much one measurement does.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub(super) struct Samples {
     /// The calls of each kind.
     pub(super) calls: usize,
     /// The containers to kill.
     pub(super) exits: usize,
+    /// The pods to create.
+    pub(super) pods: usize,
 }
 
 impl Samples {
     /// So many calls of each kind, and one exit for every 15 of them.
     pub(super) fn of_calls(calls: usize) -> Self {
-        Self { calls, exits: calls / 15 }
+        Self { calls, exits: calls / 15, pods: 0 }
     }
 }
 
@@ -50,22 +54,27 @@ impl Latencies {
     pub(super) fn start(
         node: &TestNode,
         socket: &str,
-        samples: Samples,
+        agent: Option<&AgentPod>,
         setup: &ExperimentSetup,
     ) -> anyhow::Result<Self> {
         let client = GoClient::build(0, setup)?;
-        let calls = format!("--samples={}", samples.calls);
-        let kills = format!("--kills={}", samples.exits);
         let cgroup = place_processes(node)?.display().to_string();
-        let flags = ["--socket", socket, "--kubelet", KUBELET_SOCKET, &calls, &kills, "--cgroup", &cgroup];
+        let join = agent.map_or_else(|| format!("--join={cgroup}"), |agent| agent.join.clone());
+        let flags = ["--socket", socket, "--kubelet", KUBELET_SOCKET, "--cgroup", &cgroup, &join];
+        let flags = [&flags[..], &AT_API_SERVER].concat();
         let caller = client.caller(node, "latencies", &flags)?;
         Ok(Self { caller, exit_at_rest: None, figures: Figures::new("Latency with grpc-go") })
     }
 
     /// Adds one round to the rows of this condition.
-    pub(super) fn measure(&mut self, condition: &str) -> anyhow::Result<()> {
-        for (kind, micros) in self.caller.next_result::<BTreeMap<String, [Vec<u64>; 2]>>()? {
-            let [ours, kubelet] = micros.map(percentiles);
+    pub(super) fn measure(&mut self, condition: &str, samples: Samples) -> anyhow::Result<()> {
+        let results: BTreeMap<String, [Option<Vec<u64>>; 3]> =
+            self.caller.ask(&serde_json::to_string(&samples)?)?;
+        for (kind, micros) in results {
+            let [ours, kubelet, informer] = micros.map(|micros| percentiles(micros.unwrap_or_default()));
+            for (name, micros) in informer {
+                self.figures.add(&format!("{kind} {condition}, {name}"), "informer", Unit::Micros, micros);
+            }
             for ((name, ours), (_, kubelet)) in ours.into_iter().zip(kubelet) {
                 let row = format!("{kind} {condition}, {name}");
                 self.figures.add(&row, PODS_API, Unit::Micros, ours);

@@ -11,11 +11,11 @@ use anyhow::{Context as _, ensure};
 use pods_api_testnode::{Component, NODE_NAME, TEST_IMAGE, TestNode};
 use serde_json::{Value, json};
 
-use crate::generate::{self, PodPlan};
+use crate::generate::{self, Filling, PodPlan};
 use crate::setup::ExperimentSetup;
 
 /// With what the API server and the kubelet add, a pod has 6 kB.
-const POD_BYTES: usize = 5_400;
+pub(super) const POD_BYTES: usize = 5_400;
 /// The environment variables of a running pod. With them, it has about 5 kB.
 const VARIABLES: usize = 36;
 /// The most pods that a kubelet runs by default.
@@ -50,8 +50,17 @@ pub(super) fn start_empty_node(max_pods: usize, setup: &ExperimentSetup) -> anyh
 }
 
 pub(super) fn create_rejected(node: &TestNode, plan: PodPlan, setup: &ExperimentSetup) -> anyhow::Result<()> {
+    create_rejected_with(node, plan, Filling::Environment, setup)
+}
+
+pub(super) fn create_rejected_with(
+    node: &TestNode,
+    plan: PodPlan,
+    filling: Filling,
+    setup: &ExperimentSetup,
+) -> anyhow::Result<()> {
     setup.step(&format!("creating {} pods", plan.pods))?;
-    create(node, &rejected_pods(plan), "Failed", plan.pods, setup)
+    create(node, &rejected_pods(plan, filling), "Failed", plan.pods, setup)
 }
 
 /// Starts the pods with these numbers, after those with the lower ones. Hundreds at once would exceed the
@@ -117,9 +126,10 @@ fn sleeping_pod(name: &str, seconds: u32) -> Value {
     })
 }
 
-fn rejected_pods(plan: PodPlan) -> Vec<Value> {
+fn rejected_pods(plan: PodPlan, filling: Filling) -> Vec<Value> {
     let mut pods = generate::manifests(plan);
     for pod in &mut pods {
+        filling.apply(pod);
         // The only namespace that every cluster has for users.
         pod["metadata"]["namespace"] = "default".into();
         pod["spec"]["nodeName"] = NODE_NAME.into();

@@ -1,4 +1,4 @@
-//! The [`Latencies`] of pods-api and of the kubelet, at rest and while other pods use all CPUs. pods-api runs
+//! The [`Latencies`] of an agent at pods-api and at the kubelet, at rest and while other pods use all CPUs. pods-api runs
 //! in its pod, or beside the kubelet as a service does. The conditions take turns. At the end, the kubelet
 //! restarts with the feature gate `EventedPLEG`, and the exits are measured again.
 
@@ -12,6 +12,7 @@ use pods_bench::process::STEP;
 use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
+use super::agent_pod::AgentPod;
 use super::latencies::{AT_REST, Latencies, Samples, as_service};
 use super::{KUBELET_SOCKET, OUR_SOCKET, SYNC_TIMEOUT, pods, target};
 use crate::generate::PodPlan;
@@ -49,27 +50,35 @@ pub(crate) fn compare_latencies(
 ) -> anyhow::Result<Figures> {
     let (rounds, calls) = if setup.is_quick { (1, 150) } else { (3, 300) };
     let samples = Samples::of_calls(calls);
-    let mut latencies = Latencies::start(node, OUR_SOCKET, samples, setup)?;
+    signal_spinning(node, Signal::STOP)?;
+    let agent = AgentPod::start(node)?;
+    let mut latencies = Latencies::start(node, OUR_SOCKET, Some(&agent), setup)?;
+    let mut never_waiting = Latencies::start(node, OUR_SOCKET, None, setup)?;
     for round in 1..=rounds {
         for (condition, signal) in CONDITIONS {
             setup.step(&format!("round {round} of {rounds}: {condition}"))?;
             signal_spinning(node, signal)?;
             setup.wait(SETTLE_TIME)?;
-            latencies.measure(condition)?;
+            let pods = if condition == AT_REST { samples.exits } else { 0 };
+            latencies.measure(condition, Samples { pods, ..samples })?;
         }
         // The node is still saturated.
+        setup.step(&format!("round {round} of {rounds}: a client that never waits"))?;
+        never_waiting.measure("of a client that never waits", Samples { calls, ..Samples::default() })?;
         setup.step(&format!("round {round} of {rounds}: as a service"))?;
-        as_service(node, server, || latencies.measure("as a service"))?;
+        as_service(node, server, || latencies.measure("as a service", samples))?;
     }
 
     let mut figures = latencies.finish();
-    figures.cells.extend(compare_with_evented_pleg(node, rounds, samples.exits, setup)?.cells);
+    figures.cells.extend(never_waiting.finish().cells);
+    figures.cells.extend(compare_with_evented_pleg(node, &agent, rounds, samples.exits, setup)?.cells);
     Ok(figures)
 }
 
 /// Measures only exits, because the gate changes nothing else. Fails unless the kubelet gets their events.
 fn compare_with_evented_pleg(
     node: &mut TestNode,
+    agent: &AgentPod,
     rounds: usize,
     exits: usize,
     setup: &ExperimentSetup,
@@ -85,14 +94,14 @@ fn compare_with_evented_pleg(
     // The kubelet first syncs each pod.
     setup.wait(2 * SETTLE_TIME)?;
 
-    let mut latencies = Latencies::start(node, OUR_SOCKET, Samples { calls: 0, exits }, setup)?;
+    let mut latencies = Latencies::start(node, OUR_SOCKET, Some(agent), setup)?;
     for round in 1..=rounds {
         for (condition, signal) in EVENTED_CONDITIONS {
             setup.step(&format!("round {round} of {rounds}: {condition}"))?;
             signal_spinning(node, signal)?;
             setup.wait(SETTLE_TIME)?;
             let before = node.events_of_kubelet()?;
-            latencies.measure(condition)?;
+            latencies.measure(condition, Samples { exits, ..Samples::default() })?;
             let events = node.events_of_kubelet()?.saturating_sub(before);
             ensure!(events >= exits as u64, "the kubelet has got only {events} events for {exits} exits");
         }

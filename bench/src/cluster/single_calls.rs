@@ -12,7 +12,7 @@ use pods_bench::load::list_pods;
 use pods_bench::measure::{Cost, Spread, Usage};
 use pods_bench::units::Unit;
 
-use super::go_client::{AT_API_SERVER, CallCost, GoClient, output};
+use super::go_client::{AT_API_SERVER, CallCost, GoCaller, GoClient, output};
 use super::{KUBELET_SOCKET, pid, server};
 use crate::launch::RunningServer;
 use crate::report::{Figures, PODS_API};
@@ -21,7 +21,7 @@ use crate::setup::ExperimentSetup;
 const CHANGED_PODS: usize = 10;
 const PAUSE: Duration = Duration::from_millis(250);
 const KUBELET: &str = "kubelet";
-const SERVER: &str = "single-calls";
+pub(super) const SERVER: &str = "single-calls";
 
 /// Options of the experiments that measure single calls.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -34,7 +34,7 @@ pub(crate) struct SingleCallOptions {
 /// The node, and what has been measured on it.
 pub(super) struct SingleCalls<'a> {
     node: &'a TestNode,
-    client: &'a GoClient,
+    pub(super) client: &'a GoClient,
     calls: u16,
     names: Vec<String>,
     /// How often pods have been changed.
@@ -44,10 +44,25 @@ pub(super) struct SingleCalls<'a> {
 }
 
 /// A server as the client in Go reaches it.
-struct CalledServer<'a> {
-    name: &'static str,
-    address: &'a [&'a str],
-    pid: u32,
+pub(super) struct CalledServer<'a> {
+    pub(super) name: &'static str,
+    pub(super) address: &'a [&'a str],
+    pub(super) pid: u32,
+}
+
+/// The microseconds of CPU time for each call of one client.
+#[derive(Clone, Default)]
+pub(super) struct CallCosts {
+    pub(super) server: Vec<f64>,
+    client: Vec<f64>,
+}
+
+/// The medians for one call of a series.
+pub(super) struct SeriesCosts {
+    /// The CPU time of each client's server.
+    pub(super) micros: Vec<f64>,
+    /// The wake-ups of the first client's server.
+    switches: f64,
 }
 
 impl<'a> SingleCalls<'a> {
@@ -65,7 +80,7 @@ impl<'a> SingleCalls<'a> {
     /// Compares the gRPC API with the kubelet.
     pub(super) fn of_grpc(mut self, rounds: u16) -> anyhow::Result<Figures> {
         for name in (0..rounds).flat_map(|_| [SERVER, server::COPYING]) {
-            let server = self.start_server(name)?;
+            let server = self.start_server(name, &[])?;
             let socket = server::socket(name);
             let kubelet = pid(self.node, Component::Kubelet)?;
             let servers = [
@@ -99,7 +114,7 @@ impl<'a> SingleCalls<'a> {
         ])?;
         let token = self.node.kubectl(&["create", "token", "default"])?;
         for round in 1..=rounds {
-            let server = self.start_server(SERVER)?;
+            let server = self.start_server(SERVER, &[])?;
             let servers = [
                 CalledServer {
                     name: PODS_API,
@@ -137,8 +152,8 @@ impl<'a> SingleCalls<'a> {
     }
 
     /// Starts pods-api, and waits until it has read its sources.
-    fn start_server(&self, name: &'static str) -> anyhow::Result<RunningServer> {
-        let arguments = ["--kubernetes-listen=127.0.0.1:10270"];
+    pub(super) fn start_server(&self, name: &'static str, flags: &[&str]) -> anyhow::Result<RunningServer> {
+        let arguments = [&["--kubernetes-listen=127.0.0.1:10270"], flags].concat();
         let mut server = server::start(self.node, name, &arguments, self.setup)?;
         // A list of all pods would fill a cache.
         let probe = ["get", "pods", "--selector=no-such-label", "--socket", &server::socket(name)];
@@ -150,47 +165,61 @@ impl<'a> SingleCalls<'a> {
     /// Calls both servers in turn. Adds a row for the first call, which finds empty caches, and one for the
     /// median of the others.
     fn compare(&mut self, row: &str, call: &str, servers: &[CalledServer<'_>; 2]) -> anyhow::Result<()> {
-        let [ours, theirs] = self.call(row, call, servers, self.client.pods)?.map(|calls| calls.0);
+        let costs = self.call(call, CHANGED_PODS, servers, self.client.pods)?;
+        let [ours, theirs] = [&costs[0].server, &costs[1].server];
         // One call of a busy server is mostly noise. The kubelet has no cache, so its first call counts like
         // any other.
         let theirs = Spread::of(&theirs[usize::from(servers[1].name != KUBELET)..])
             .context("there was no call")?
             .median;
         self.add(&format!("first {row}"), servers, [ours[0], theirs]);
-        self.add(row, servers, [later_median(&ours), theirs]);
+        self.add(row, servers, [later_median(ours), theirs]);
         Ok(())
     }
 
-    /// Calls `GetPod` in series, because one call costs less than the other work of the kubelet varies.
-    /// Subtracts what a server uses during the series at the other one.
     fn compare_get_pod(&mut self, servers: &[CalledServer<'_>; 2]) -> anyhow::Result<()> {
         const ROW: &str = "GetPod";
-        self.setup.step("single calls: GetPod")?;
-        let start = |index: usize| self.client.caller(self.node, ROW, servers[index].address);
-        let mut callers = [start(0)?, start(1)?];
-        let usage = || anyhow::Ok([Usage::of(servers[0].pid)?, Usage::of(servers[1].pid)?]);
-        let [mut busy, mut idle] = <[[Vec<f64>; 2]; 2]>::default();
+        let SeriesCosts { micros, switches } = self.series(ROW, servers)?;
+        self.add(ROW, servers, [micros[0], micros[1]]);
+        self.figures.add(ROW, "wake-ups of pods-api", Unit::Factor, switches);
+        Ok(())
+    }
+
+    /// Lets the clients take turns with series of calls, because one small call costs less than the other work
+    /// of a server varies. Subtracts what a server uses during a series at another one.
+    pub(super) fn series(&self, call: &str, servers: &[CalledServer<'_>]) -> anyhow::Result<SeriesCosts> {
+        self.setup.step(&format!("series of calls: {call}"))?;
+        let mut callers = self.start_callers(call, servers)?;
+        let usage = || servers.iter().map(|server| Usage::of(server.pid)).collect::<anyhow::Result<Vec<_>>>();
+        let mut busy = vec![Vec::new(); servers.len()];
+        let mut idle = busy.clone();
         let mut switches = Vec::new();
         for _ in 0..=self.calls {
-            for (index, caller) in callers.iter_mut().enumerate() {
+            for (index, (called, caller)) in servers.iter().zip(&mut callers).enumerate() {
                 let before = usage()?;
-                let calls = caller.call().with_context(|| format!("{ROW} at {}", servers[index].name))?.pods;
-                let after = usage()?;
-                let [called, other] = [index, 1 - index].map(|server| after[server].since(&before[server]));
-                busy[index].push(called.micros_per(calls as u64));
-                idle[1 - index].push(other.micros_per(calls as u64));
+                let calls = caller.call().with_context(|| format!("{call} of {}", called.name))?.pods as u64;
+                let costs: Vec<_> =
+                    usage()?.iter().zip(&before).map(|(now, before)| now.since(before)).collect();
+                busy[index].push(costs[index].micros_per(calls));
+                for other in (0..servers.len()).filter(|other| servers[*other].pid != called.pid) {
+                    idle[other].push(costs[other].micros_per(calls));
+                }
                 if index == 0 {
-                    switches.push(called.context_switches as f64 / calls as f64);
+                    switches.push(costs[0].context_switches as f64 / calls as f64);
                 }
             }
         }
-        self.add(
-            ROW,
-            servers,
-            [0, 1].map(|server| later_median(&busy[server]) - later_median(&idle[server])),
-        );
-        self.figures.add(ROW, "wake-ups of pods-api", Unit::Factor, later_median(&switches));
-        Ok(())
+        let own = |(busy, idle): (&Vec<f64>, &Vec<f64>)| {
+            later_median(busy) - if idle.is_empty() { 0.0 } else { later_median(idle) }
+        };
+        Ok(SeriesCosts {
+            micros: busy.iter().zip(&idle).map(own).collect(),
+            switches: later_median(&switches),
+        })
+    }
+
+    fn start_callers(&self, call: &str, servers: &[CalledServer<'_>]) -> anyhow::Result<Vec<GoCaller>> {
+        servers.iter().map(|server| self.client.caller(self.node, call, server.address)).collect()
     }
 
     /// Gets one pod on a new TLS connection each time. As an agent does, the client shows a token to both
@@ -206,48 +235,50 @@ impl<'a> SingleCalls<'a> {
             CalledServer { address: &addresses[0], ..*ours },
             CalledServer { address: &addresses[1], ..*theirs },
         ];
-        let calls = self.call(ROW, "get", &servers, 1)?;
-        self.add(ROW, &servers, calls.each_ref().map(|calls| later_median(&calls.0)));
-        self.add(&format!("client's own {ROW}"), &servers, calls.map(|calls| later_median(&calls.1)));
+        let calls = self.call("get", CHANGED_PODS, &servers, 1)?;
+        self.add(ROW, &servers, [0, 1].map(|index| later_median(&calls[index].server)));
+        self.add(
+            &format!("client's own {ROW}"),
+            &servers,
+            [0, 1].map(|index| later_median(&calls[index].client)),
+        );
         Ok(())
     }
 
-    /// Returns for each server its own CPU times, and those of the client. Subtracts what the server usually
-    /// does otherwise in the time of a call.
-    fn call(
+    /// Lets the clients take turns with single calls, and changes some pods before each turn. Subtracts what the
+    /// server usually does otherwise in the time of a call.
+    pub(super) fn call(
         &mut self,
-        row: &str,
         call: &str,
-        servers: &[CalledServer<'_>; 2],
+        changed_pods: usize,
+        servers: &[CalledServer<'_>],
         expected_pods: usize,
-    ) -> anyhow::Result<[(Vec<f64>, Vec<f64>); 2]> {
-        self.setup.step(&format!("single calls: {row}"))?;
-        let start = |index: usize| self.client.caller(self.node, call, servers[index].address);
-        let mut callers = [start(0)?, start(1)?];
-        let mut costs = <[(Vec<_>, Vec<_>); 2]>::default();
-        let mut idle = [Vec::new(), Vec::new()];
+    ) -> anyhow::Result<Vec<CallCosts>> {
+        self.setup.step(&format!("single calls: {call}"))?;
+        let mut callers = self.start_callers(call, servers)?;
+        let mut costs = vec![CallCosts::default(); servers.len()];
+        let mut idle = vec![Vec::new(); servers.len()];
         for _ in 0..=self.calls {
-            self.change_pods()?;
-            for (((server, caller), costs), idle) in
-                servers.iter().zip(&mut callers).zip(&mut costs).zip(&mut idle)
-            {
+            self.change_pods(changed_pods)?;
+            for (index, (server, caller)) in servers.iter().zip(&mut callers).enumerate() {
                 self.setup.wait(PAUSE)?;
                 let before = Usage::of(server.pid)?;
                 let CallCost { pods, micros } =
-                    caller.call().with_context(|| format!("{row} at {}", server.name))?;
+                    caller.call().with_context(|| format!("{call} of {}", server.name))?;
                 let cost = Usage::of(server.pid)?.since(&before);
-                costs.extend([(cost.micros_per(1), micros)]);
+                costs[index].server.push(cost.micros_per(1));
+                costs[index].client.push(micros);
                 self.setup.wait(PAUSE / 5)?;
-                idle.push(Cost::without_load(server.pid, cost.elapsed())?.micros_per(1));
+                idle[index].push(Cost::without_load(server.pid, cost.elapsed())?.micros_per(1));
                 ensure!(
                     pods == expected_pods,
-                    "{row} at {} has got {pods} of {expected_pods} pods",
+                    "{call} of {} has got {pods} of {expected_pods} pods",
                     server.name
                 );
             }
         }
-        for ((micros, _), idle) in costs.iter_mut().zip(&idle) {
-            for sample in micros {
+        for (costs, idle) in costs.iter_mut().zip(&idle) {
+            for sample in &mut costs.server {
                 *sample -= later_median(idle);
             }
         }
@@ -255,15 +286,10 @@ impl<'a> SingleCalls<'a> {
     }
 
     /// Changes a label of the next pods.
-    fn change_pods(&mut self) -> anyhow::Result<()> {
+    fn change_pods(&mut self, count: usize) -> anyhow::Result<()> {
         self.changes += 1;
         let label = format!("change={}", self.changes);
-        let pods = self
-            .names
-            .iter()
-            .cycle()
-            .skip(self.changes * CHANGED_PODS)
-            .take(CHANGED_PODS.min(self.names.len()));
+        let pods = self.names.iter().cycle().skip(self.changes * count).take(count.min(self.names.len()));
         let arguments: Vec<_> =
             ["label", "--overwrite"].into_iter().chain(pods.map(String::as_str)).chain([&*label]).collect();
         self.node.kubectl(&arguments)?;
@@ -279,6 +305,6 @@ impl<'a> SingleCalls<'a> {
 }
 
 /// The median of the calls after the first.
-fn later_median(micros: &[f64]) -> f64 {
+pub(super) fn later_median(micros: &[f64]) -> f64 {
     Spread::of(&micros[1..]).expect("there is a second call").median
 }

@@ -12,7 +12,7 @@ use pods_bench::measure::{Latency, Memory};
 use pods_bench::units::Unit;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::cluster::{compare_latencies, pod_cgroup, saturate};
+use crate::cluster::{CHART_ENTRY, compare_latencies, pod_cgroup, saturate};
 use crate::load::{API_SERVER, ClientKind, TlsEndpoint};
 use crate::report::{Experiment, Figures, PODS_API};
 use crate::setup::ExperimentSetup;
@@ -57,11 +57,16 @@ pub(crate) fn chart(setup: &ExperimentSetup) -> anyhow::Result<Experiment> {
     saturated.add(row, PODS_API, Unit::Micros, cached);
     saturated.add(row, "API server", Unit::Micros, direct);
     saturated.add(row, "pods-api over API server", Unit::Factor, cached / direct);
-    let title = "The chart with its default requests and probes, and one moved agent".to_owned();
-    Ok(Experiment {
-        tables: vec![at_rest, saturated, compare_latencies(&mut node, processes[0], setup)?],
-        ..Experiment::new("chart", title)
-    })
+
+    setup.step("installing the chart's defaults, with an entry")?;
+    node.kubectl(&["delete", "pod", "agent", "--now"])?;
+    deploy(&node, CHART_ENTRY)?;
+    // The old pod can still be terminating.
+    setup.wait(SETTLE_TIME)?;
+    let server = process(&node, "serve")?;
+    let latencies = compare_latencies(&mut node, server, setup)?;
+    let title = "The chart with one moved agent, and with its defaults".to_owned();
+    Ok(Experiment { tables: vec![at_rest, saturated, latencies], ..Experiment::new("chart", title) })
 }
 
 fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
@@ -71,12 +76,7 @@ fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
         image.file(&library, &fs::read(&library)?)?;
     }
     node.load_image(image)?;
-    let values = "--set=agents.enabled=true,image.tag=bench,minReadySeconds=0";
-    let output = node
-        .command("helm")?
-        .args(["install", "pods-api", CHART, "--namespace=kube-system", "--wait", values])
-        .output()?;
-    ensure!(output.status.success(), "helm install: {}", String::from_utf8_lossy(&output.stderr));
+    deploy(node, "agents.enabled=true")?;
     node.kubectl(&["create", "clusterrole", "agent", "--verb=get,list,watch", "--resource=pods"])?;
     node.kubectl(&[
         "create",
@@ -87,6 +87,17 @@ fn install(node: &TestNode, program: &Path) -> anyhow::Result<()> {
     ])?;
     node.kubectl(&["run", "agent", "--image", TEST_IMAGE, "--restart=Never", "--labels=pods-api/view=node"])?;
     node.kubectl(&["wait", "--for=condition=Ready", "--timeout=120s", "--all-namespaces", "pods", "--all"])?;
+    Ok(())
+}
+
+/// Installs or upgrades the chart, with its defaults and one other value.
+fn deploy(node: &TestNode, value: &str) -> anyhow::Result<()> {
+    let values = format!("--set={value},image.tag=bench,minReadySeconds=0");
+    let mut helm = node.command("helm")?;
+    let output = helm
+        .args(["upgrade", "--install", "pods-api", CHART, "--namespace=kube-system", "--wait", &values])
+        .output()?;
+    ensure!(output.status.success(), "helm upgrade: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 

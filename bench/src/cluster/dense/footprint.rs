@@ -61,10 +61,10 @@ pub(super) fn measure(
     }
     drop(without_events);
     let samples = Samples::of_calls(samples);
-    let mut latencies = Latencies::start(&footprint.dense.node, &server::socket(PODS_API), samples, setup)?;
+    let mut latencies = Latencies::start(&footprint.dense.node, &server::socket(PODS_API), None, setup)?;
     for round in 1..=rounds {
         setup.step(&format!("latencies, round {round} of {rounds}"))?;
-        latencies.measure(AT_REST)?;
+        latencies.measure(AT_REST, samples)?;
     }
     let latencies = latencies.finish();
     for round in 1..=rounds {
