@@ -31,9 +31,9 @@ access:
   #     profile: no-env  # Also shows commands and their arguments. "" shows the environment variables, too.
   #     enabled: false  # Denies the agent, also if you have the rule uid=0.
   accounts: {}
-  # The rules of `--allow`, in order (docs/reference/access.md#access-rules). They replace the default, `node-root`, which
-  # allows root on the host, in static pods and in the server's pods. An entry applies if no rule matches the agent, or if
-  # the first one that does is for `uid=0`.
+  # The rules of `--allow`, in order (docs/reference/access.md#access-rules). They replace both default rules. One is
+  # `node-root`, which allows root on the host, in static pods and in the server's pods. The other allows root in any pod at
+  # the kubelet's socket path. An entry applies if no rule matches the agent, or if the first one that does is for `uid=0`.
   # For example:
   #   - gid=990,profile=redacted
   #   - node-root
