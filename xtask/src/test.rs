@@ -151,8 +151,10 @@ pub(crate) fn run_with_other_runtimes() -> Result<()> {
             failed.push(format!("the containerd of Debian {suite}"));
         }
     }
-    if !status(system_tests("scenarios_have_the_kubelets_status").env("PODS_API_TEST_CRIO", "1"))?.success() {
-        failed.push("CRI-O".to_owned());
+    for test in ["scenarios_have_the_kubelets_status", "broken_upgrade_with_the_defaults"] {
+        if !status(system_tests(test).env("PODS_API_TEST_CRIO", "1"))?.success() {
+            failed.push(format!("CRI-O in {test}"));
+        }
     }
     for version in OTHER_KUBERNETES {
         setup::install_kubernetes(version)?;

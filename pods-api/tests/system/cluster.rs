@@ -45,7 +45,7 @@ mod tracer;
 mod updates;
 mod upgrade;
 
-use pods_api_testnode::{NodeError, Options, TestNode};
+use pods_api_testnode::{NodeError, Options, Runtime, TestNode};
 
 use crate::harness::cannot_run;
 
@@ -61,6 +61,11 @@ spec:
 
 /// Starts a node. Returns `None` if this machine cannot run one.
 #[track_caller]
+/// The runtime of the node. `cargo xtask test --runtimes all` repeats some tests with CRI-O.
+fn runtime() -> Runtime {
+    if std::env::var_os("PODS_API_TEST_CRIO").is_some() { Runtime::Crio } else { Runtime::Containerd }
+}
+
 fn start(options: Options) -> Option<TestNode> {
     match TestNode::start_with(options) {
         Ok(node) => Some(node),

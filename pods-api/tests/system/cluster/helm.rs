@@ -93,13 +93,17 @@ fn broken_upgrade_with_the_defaults_leaves_no_server_until_the_rollback() {
     if !chart::has_helm() {
         return;
     }
-    let Some(node) = super::start(Options::default()) else { return };
+    let Some(node) = super::start(Options { runtime: super::runtime(), ..Options::default() }) else {
+        return;
+    };
     deployed::load_image(&node);
     let chart = chart::path();
     let chart = chart.to_str().unwrap();
     let is_served = || UnixStream::connect(node.path("/run/pods-api/pods-api.sock")).is_ok();
     helm_and_wait(&node, &["install", "pods-api", chart]);
     assert!(is_served());
+    expect_checks(&node, &["ebpf ok: ", "transport ok: io_uring;", "seccomp ok: the server's own filter\n"]);
+    deployed::expect_sends_without_copy(&node);
 
     helm(&node, &["upgrade", "pods-api", chart, "--set=image.tag=missing,image.pullPolicy=Never"]);
     eventually("the new pod to lack its image", TIMEOUT, || {

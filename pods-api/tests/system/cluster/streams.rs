@@ -3,20 +3,15 @@
 mod player;
 mod scenarios;
 
-use pods_api_testnode::{Options, Runtime};
+use pods_api_testnode::Options;
 
 use super::oracle::Judge;
 use super::served::{ServedNode, TIMEOUT};
 use crate::harness::eventually;
 
-/// The runtime of the node. `cargo xtask test --runtimes all` repeats the test with CRI-O.
-fn runtime() -> Runtime {
-    if std::env::var_os("PODS_API_TEST_CRIO").is_some() { Runtime::Crio } else { Runtime::Containerd }
-}
-
 #[test]
 fn scenarios_have_the_kubelets_status() {
-    let options = Options { runtime: runtime(), local_storage_limits: true, ..Options::default() };
+    let options = Options { runtime: super::runtime(), local_storage_limits: true, ..Options::default() };
     let Some(served) = ServedNode::start(options) else { return };
     judge_scenarios(served);
 }

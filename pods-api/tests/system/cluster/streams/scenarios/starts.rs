@@ -3,8 +3,8 @@
 use pods_api_testnode::{NODE_NAME, Runtime};
 use serde_json::json;
 
-use super::super::runtime;
 use super::{FAIL_ONCE, RUN, SERVE, Scenario, probe, scenario, sh, wait_for};
+use crate::cluster::runtime;
 
 pub(super) fn probes() -> Vec<Scenario> {
     vec![
