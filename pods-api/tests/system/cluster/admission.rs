@@ -48,7 +48,7 @@ fn agents_are_admitted_and_removed_one_by_one() {
         );
     }
 
-    first.run_commands("## Remove an entry");
+    first.run_commands("## Cut off an agent");
     first.expect_denial("--set access.accounts.monitoring_first.serviceAccount=monitoring/first");
     third.expect_denial("--set access.accounts.monitoring_third.serviceAccount=monitoring/third");
     node.kubectl(&["delete", "pod", "shop", "--grace-period=1"]).unwrap();
@@ -57,7 +57,7 @@ fn agents_are_admitted_and_removed_one_by_one() {
     assert_eq!(second.log().matches("initial pods:").count(), 1, "its handlers have begun again");
     expect_checks(&node, &["source/apiserver ok: ", "ebpf ok: "]);
 
-    second.run_commands("## Remove an entry");
+    second.run_commands("## Cut off an agent");
     assert_eq!(node.path("/run/pods-api/pods-api.sock").metadata().unwrap().mode() & 0o777, 0o600);
 }
 

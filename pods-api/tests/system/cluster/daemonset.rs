@@ -31,7 +31,7 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
     let version = "exec --namespace=kube-system daemonset/pods-api -- pods-api version --socket=/missing";
     assert!(node.kubectl(&version.split(' ').collect::<Vec<_>>()).unwrap().contains("\nserver "));
 
-    // The default rule admits root, on the node and in pods.
+    // The default rule admits root on the node, but not in a pod.
     node.install(BINARY.as_ref()).unwrap();
     eventually("the server to have all four pods that the API server has", TIMEOUT, || {
         let get = ["get", "pods", "--all-namespaces", "--output=name"];
@@ -39,7 +39,8 @@ fn daemonset_serves_every_pod_to_the_agents_that_its_rules_admit() {
         (served.len() == 4 && served == pods(&node, "--all-namespaces")).then_some(())
     });
     let agent = |namespace, name| Agent { node: &node, namespace, name, uid: 0, host_network: false };
-    assert_eq!(agent("default", "root").start_and_list(), pods(&node, "--all-namespaces"));
+    let refusal = agent("default", "root").start_and_list().into_iter().collect::<String>();
+    assert!(refusal.contains("the service account default/root has no entry"), "{refusal}");
 
     let check =
         "exec --namespace=kube-system daemonset/pods-api -- pods-api serve --check --socket-group=adm";

@@ -104,7 +104,7 @@ fn check_reads(served: &ServedNode, agents: &mut [[LibraryAgent; 2]; 3]) {
     }
     for agent in agents[..2].as_flattened_mut() {
         assert_eq!(agent.ask("pid", pid.trim()), json!(["web", "web", false]));
-        assert_eq!(agent.ask("rule", ""), "uid=0");
+        assert_eq!(agent.ask("rule", ""), "node-root");
     }
     for agent in &mut agents[2] {
         let error = agent.ask("pid", pid.trim()).to_string();

@@ -142,7 +142,8 @@ impl Agents {
     fn apply(&self, objects: &str) {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, objects).unwrap();
-        self.run(&format!("kubectl apply --filename {}", file.path().display()));
+        // The controller manager can create the service account `default` at the same moment.
+        self.run(&format!("kubectl apply --server-side --filename {}", file.path().display()));
     }
 
     /// The error has the end of the agent's log.

@@ -79,7 +79,7 @@ impl Project {
         let _agent = ChildGuard(agent.stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap());
         let has_printed = |text: &str| fs::read_to_string(&output).unwrap().contains(text);
         let expect = |text: &str| eventually(text, ADMISSION_TIMEOUT, || has_printed(text).then_some(()));
-        expect("uid=");
+        expect("no --allow rule matches this caller");
 
         denying.stop();
         let _server =
