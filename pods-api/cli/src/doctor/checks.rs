@@ -113,7 +113,7 @@ pub const CHECKS: &[CheckDefinition] = &[
         name: "kernel",
         condition: "pods-api does not see the node's processes, `--cgroup-root` does not exist, pods have \
             too many cgroups, or its scans hang",
-        harm: "Lookups of processes and cgroups find no pod, and callers are not identified",
+        harm: "Lookups of processes and cgroups find no pod, and callers that pods-api cannot identify are denied",
         repair: "Give the pod `hostPID`, correct the flag, or find the pod that creates the cgroups. If \
             scans hang, restart the server",
         page: None,
