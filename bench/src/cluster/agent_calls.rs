@@ -91,14 +91,16 @@ impl AgentCalls<'_> {
         self.single("list", "ListPods", 10, &callers)?;
         self.series("get", "GetPod", &callers)?;
         self.series("lookup", "Lookup", &callers[..3])?;
-        // The open watch of one caller would add to the cost of the others' events.
+        // The open watch of one caller would add to the cost of the others' events. The kubelet's watch
+        // does not show a changed label within a minute, so it is left out.
+        let callers = &callers[..3];
         let mut micros = Vec::new();
-        for caller in &callers {
+        for caller in callers {
             let address = [caller.address, &AT_API_SERVER].concat();
             micros
                 .extend(self.calls.series("event", &[CalledServer { address: &address, ..*caller }])?.micros);
         }
-        self.add("change and its event", &callers, &micros)
+        self.add("change and its event", callers, &micros)
     }
 
     fn measure_kubernetes_api(&mut self, ours: u32) -> anyhow::Result<()> {
