@@ -57,7 +57,7 @@ enum Command {
     Socket(ExperimentCommand<SocketOptions>),
     /// Compare pods-api with the kubelet on a Kubernetes node with many pods. Needs root.
     Cluster(ExperimentCommand<ClusterOptions>),
-    /// Measure what the calls of an agent with an entry cost, beside those of root and at other servers. Needs root.
+    /// Compare the cost of an admitted agent's calls with that of root's, and at other servers. Needs root.
     Agent(ExperimentCommand<AgentOptions>),
     /// Measure what pods-api costs a Kubernetes node with many running pods and short jobs. Needs root.
     Dense(ExperimentCommand<DenseOptions>),

@@ -1,8 +1,8 @@
-//! The experiment `agent`: what each call of an admitted agent costs the server, beside the same call of root,
-//! and beside that at the kubelet or the API server.
+//! The experiment `agent`: what each call of an admitted agent costs the server, beside the same call of
+//! root, and beside that at the kubelet or the API server.
 //!
-//! The agent has a default entry, so its answers have the profile `redacted`. That hides most bytes of the first
-//! set of pods, and few of the second.
+//! The agent has a default entry, so its answers have the profile `redacted`. That hides most bytes of the
+//! first set of pods, and few of the second.
 
 use anyhow::Context as _;
 use pods_api_testnode::{Component, TestNode};

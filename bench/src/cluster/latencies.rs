@@ -1,8 +1,9 @@
-//! The latency of pods-api and of the kubelet with grpc-go: of single calls, and from a change to its event. For
-//! changes, an informer at the API server is the third.
+//! The latency of pods-api and of the kubelet with grpc-go: of single calls, and from a change to its event.
+//! For changes, an informer at the API server is the third.
 //!
 //! The kubelet and containerd are in a cgroup beside `kubepods`, as on a node with systemd. The control plane
-//! is in a third one, with so much weight that it never waits. The client is there, too, or in an agent's pod.
+//! is in a third one, with so much weight that it never waits. The client is there, too, or in an agent's
+//! pod.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,6 +1,6 @@
-//! The [`Latencies`] of an agent at pods-api and at the kubelet, at rest and while other pods use all CPUs. pods-api runs
-//! in its pod, or beside the kubelet as a service does. The conditions take turns. At the end, the kubelet
-//! restarts with the feature gate `EventedPLEG`, and the exits are measured again.
+//! The [`Latencies`] of an agent at pods-api and at the kubelet, at rest and while other pods use all CPUs.
+//! pods-api runs in its pod, or beside the kubelet as a service does. The conditions take turns. At the end,
+//! the kubelet restarts with the feature gate `EventedPLEG`, and the exits are measured again.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -1,5 +1,7 @@
 //! Gives an agent the pods of its Kubernetes node.
 //!
+//! It must not know the server's code, so that an agent compiles none of it.
+//!
 //! - A [`Cache`] keeps the pods in memory, finds them by UID, name, container ID, address and log path,
 //!   and reports their [`Changes`]. On request, it also has their namespaces, the Node and the cluster's UID.
 //! - A [`ContainerCache`] finds the container of a kernel event, and an [`EventQueue`] does so without ever

@@ -3,6 +3,8 @@
 //! If a build script read the commit, each new commit would compile the server's library again. With a macro,
 //! it compiles only `main.rs`. The crate git-version has such a macro, but it also runs after each change of
 //! git's index.
+//!
+//! It must not know the crates of the server.
 
 mod checkout;
 

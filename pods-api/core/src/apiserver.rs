@@ -1,8 +1,8 @@
 //! Talks to the API server with the credentials of pods-api.
 //!
 //! [`credentials`] creates the one client of the process, and [`Requests`] sends its requests. [`Reflector`]
-//! lists and watches a collection. [`ResponseClass`] and [`Health`] classify the answers, [`Failure`] says what
-//! the end of an attempt means, and [`HealthMonitor`] knows the current health.
+//! lists and watches a collection. [`ResponseClass`] and [`Health`] classify the answers, [`Failure`] says
+//! what the end of an attempt means, and [`HealthMonitor`] knows the current health.
 
 pub mod clock;
 mod collection;

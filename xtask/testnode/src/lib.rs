@@ -14,6 +14,8 @@
 //!
 //! It needs root, Linux with cgroup v2 mounted (hybrid mode is enough), and what
 //! `cargo xtask setup --for cluster` installs.
+//!
+//! It must not know the server's code, only its program.
 
 #![forbid(unsafe_code)]
 

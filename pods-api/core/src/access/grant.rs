@@ -9,7 +9,8 @@
 //! - `Lookup` names the container only if `status.containerStatuses.containerID` and `.name` are visible.
 //! - A watch of containers needs the method `watch`, the field `metadata.uid`, and `containerID` in all three
 //!   lists of container statuses. It has images only if `image` is visible in all three lists of the spec.
-//! - `Watchers` needs `watch`. A restricted caller sees only its own watches there, and no details in `Status`.
+//! - `Watchers` needs `watch`. A restricted caller sees only its own watches there, and no details in
+//!   `Status`.
 //! - `WhoAmI`, health checks and reflection need no rule.
 //!
 //! # What stays visible
