@@ -109,7 +109,7 @@ impl KubernetesApi {
         let is_ahead = not_older_than > wanted.cache().version();
         let resumes = matches!(query, ObjectQuery::Watch(WatchParameters { start: StartAt::After(_), .. }));
         // Each grant that shows an object shows the same of it, so a client that has the object needs no list.
-        // Any other version of a namespace can be that of a list under a grant which hid it.
+        // Any other version of a namespace can be from a grant which hid it.
         let has_object = |name| kind == ObjectKind::Node || wanted.cache().has_state(name, not_older_than);
         let needs_list = resumes && !request.visible_name().is_some_and(has_object);
         let is_expired = is_ahead || (needs_list && !self.listed_grants.contains(&self.service, &grant));

@@ -245,17 +245,28 @@ fn watch_begins_at_the_version_of_a_get_without_a_list() {
 }
 
 #[test]
-fn watch_of_one_namespace_expires_at_the_version_of_a_list_that_may_have_hidden_it() {
-    let cluster = Cluster::new();
-    cluster.api_server.cluster().add_namespace("newest");
-    let shop = "/api/v1/namespaces?fieldSelector=metadata.name%3Dshop";
-    let list = Socket::start(&cluster, &format!("{BOTH},namespaces=newest"), &[]).get(shop).json();
-    assert_eq!(list["items"], json!([]));
+fn watch_of_one_namespace_expires_once_a_grant_shows_what_its_list_has_hidden() {
+    // In the second case, the hidden namespace has the newest version of all.
+    for hidden in ["shop", "newest"] {
+        let cluster = Cluster::new();
+        cluster.api_server.cluster().add_namespace("newest");
+        let path = format!("/api/v1/namespaces?fieldSelector=metadata.name%3D{hidden}");
+        let narrow = Socket::start(&cluster, &format!("{BOTH},namespaces=other"), &[]);
+        let list = narrow.get(&path).json();
+        assert_eq!(list["items"], json!([]));
+        let resumed = |object: &Value| {
+            let version = object["metadata"]["resourceVersion"].as_str().unwrap();
+            format!("{path}&watch=1&allowWatchBookmarks=true&timeoutSeconds=1&resourceVersion={version}")
+        };
+        let (kind, bookmark) = narrow.get(&resumed(&list)).event().unwrap();
+        assert_eq!(kind, "BOOKMARK", "{hidden}");
+        drop(narrow);
 
-    let socket = Socket::start(&cluster, BOTH, &[]);
-    let version = list["metadata"]["resourceVersion"].as_str().unwrap();
-    let mut watch = socket.get(&format!("{shop}&watch=1&resourceVersion={version}"));
-    assert_eq!(watch.event().unwrap().1["code"], 410);
+        let wide = Socket::start(&cluster, BOTH, &[]);
+        for last in [list, bookmark] {
+            assert_eq!(wide.get(&resumed(&last)).event().unwrap().1["code"], 410, "{hidden}");
+        }
+    }
 }
 
 #[test]
