@@ -1,10 +1,11 @@
 //! Decides the status of a pod from everything that is known of it. The store asks only [`decide`].
 
 use std::net::IpAddr;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pods_api_wire::{PodView, decode, with_future_fields};
+use pods_api_wire::{Mask, PodView, decode, with_future_fields};
 use prost::{DecodeError, Message as _};
 
 use super::choice::is_behind;
@@ -102,7 +103,7 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
     let previous = decode_previous(evidence, encoded.shown, reported.as_ref());
     // Decoding the spec costs the most, and the rules need it only if they may have to edit the report.
     let needs_spec = has_own_facts || is_report_behind(reported.as_ref(), previous.as_ref());
-    let pod = if needs_spec { decode::pod(evidence.pod)? } else { v1::Pod::default() };
+    let pod = if needs_spec { decode_for_rules(evidence.pod)? } else { v1::Pod::default() };
 
     // If a kubelet is cut off, the node controller marks its pods as not ready. While this server ignores
     // that mark, the rules start from a copy of the report without it.
@@ -116,6 +117,20 @@ fn apply_rules(evidence: &PodEvidence<'_>) -> Result<StatusDecision, DecodeError
         ..StatusInputs::without_runtime(&pod, evidence.now)
     };
     Ok(decide_decoded(evidence, &encoded, reported.as_ref(), &without_runtime))
+}
+
+/// Decodes a pod without the large parts that no rule reads. The rules get each status separately.
+fn decode_for_rules(pod: &[u8]) -> Result<v1::Pod, DecodeError> {
+    const UNREAD: &str = "status,spec.volumes,spec.containers.env,spec.initContainers.env";
+    static READ: LazyLock<Mask> =
+        LazyLock::new(|| Mask::All.difference(&Mask::parse(UNREAD).expect("these are fields of a Pod")));
+
+    let mut read = Vec::with_capacity(pod.len());
+    match READ.project(pod, &mut read) {
+        Ok(()) => decode::pod(&read),
+        // The decoder says what is wrong with the pod.
+        Err(_) => decode::pod(pod),
+    }
 }
 
 /// Derives the status to serve, and the other parts of the decision.
