@@ -5,7 +5,7 @@
 //! share the projected pods. [`super::project`] applies a mask to encoded pods.
 
 use std::fmt;
-use std::hash::{Hash, Hasher};
+use std::hash::{BuildHasher as _, Hash, Hasher, RandomState};
 use std::sync::{Arc, LazyLock};
 
 use super::annotations::DELETED;
@@ -29,6 +29,8 @@ pub enum Mask {
 pub struct FieldSet {
     /// The canonical text. Field sets are compared by it.
     text: Box<str>,
+    /// The text of a profile has several kilobytes, and each watch hashes its mask when it opens and closes.
+    text_hash: u64,
     fields: SelectedFields,
     projection: Projection,
 }
@@ -154,9 +156,11 @@ impl Mask {
     }
 
     fn from_fields(fields: SelectedFields) -> Self {
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         let text = selected::canonical_text(&fields).into();
+        let text_hash = HASHER.hash_one(&text);
         let projection = Projection::compile(&fields, schema::pod());
-        Self::Some(Arc::new(FieldSet { text, fields, projection }))
+        Self::Some(Arc::new(FieldSet { text, text_hash, fields, projection }))
     }
 }
 
@@ -181,7 +185,7 @@ impl Eq for FieldSet {}
 
 impl Hash for FieldSet {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.text.hash(state);
+        self.text_hash.hash(state);
     }
 }
 
