@@ -14,6 +14,8 @@ pub(crate) use template::{Template, sequence_of};
 
 /// The encoded size of an environment variable that fills a pod.
 const VARIABLE_BYTES: usize = 100;
+/// With [`Filling::Annotations`], so many variables become conditions of about their size.
+const CONDITIONS: usize = 15;
 
 /// Which pods to generate.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +30,7 @@ pub(crate) struct PodPlan {
 pub(crate) enum Filling {
     /// In environment variables, which the profile `redacted` hides.
     Environment,
-    /// In annotations, which it shows.
+    /// In annotations and in the status, which it shows.
     Annotations,
 }
 
@@ -36,21 +38,31 @@ impl Filling {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Environment => "the environment",
-            Self::Annotations => "annotations",
+            Self::Annotations => "annotations and statuses",
         }
     }
 
-    /// Moves the bytes of a generated pod there.
+    /// Moves the bytes of a generated pod there, apart from those for [`Self::status`].
     pub(crate) fn apply(self, pod: &mut Value) {
         if matches!(self, Self::Environment) {
             return;
         }
         let variables = pod["spec"]["containers"][0]["env"].take();
-        for variable in variables.as_array().into_iter().flatten() {
+        for variable in variables.as_array().into_iter().flatten().skip(CONDITIONS) {
             if let (Some(name), Some(value)) = (variable["name"].as_str(), variable["value"].as_str()) {
                 pod["metadata"]["annotations"][name] = value.into();
             }
         }
+    }
+
+    /// The patch for the status of each pod, because a pod cannot be created with one.
+    pub(crate) fn status(self) -> Option<Value> {
+        let condition = |number: usize| {
+            let message = "x".repeat(VARIABLE_BYTES * 2 / 3);
+            json!({"type": format!("example.com/check-{number}"), "status": "True", "message": message})
+        };
+        let conditions: Vec<_> = (0..CONDITIONS).map(condition).collect();
+        matches!(self, Self::Annotations).then(|| json!({"status": {"conditions": conditions}}))
     }
 }
 

@@ -15,7 +15,7 @@ use crate::release;
 use crate::setup::{self, Purpose};
 use crate::shell::{exit_code, in_root, read_output, say, status, target};
 
-const DOCUMENT: &str = "docs/concepts/performance.md";
+const DOCUMENTS: [&str; 2] = ["docs/concepts/performance.md", "bench/README.md"];
 
 /// The experiments, and whether each needs root: it creates cgroups or containers, enters namespaces, or
 /// needs several callers that the server can distinguish.
@@ -51,8 +51,8 @@ pub(crate) struct BenchArguments {
     /// out the last release.
     #[arg(long)]
     quick: bool,
-    /// Write the results into docs/concepts/performance.md and its plot. All results of the day must be of
-    /// one build. The tables of other experiments stay.
+    /// Write the results into docs/concepts/performance.md, its plot and bench/README.md. All results of the
+    /// day must be of one build. The tables of other experiments stay.
     #[arg(long)]
     publish: bool,
     /// Compare with the older results in this directory.
@@ -147,7 +147,8 @@ pub(crate) fn execute(arguments: &BenchArguments) -> Result<ExitCode> {
         EXPERIMENTS.into_iter().filter(|(name, _)| is_wanted(name)).flat_map(|(name, _)| ["--only", name]),
     );
     if arguments.publish {
-        report.args(["--document", DOCUMENT, "--published", "bench/published.toml"]);
+        report.args(DOCUMENTS.into_iter().flat_map(|document| ["--document", document]));
+        report.args(["--published", "bench/published.toml"]);
     }
     if let Some(old) = &arguments.against {
         report.arg("--against").arg(old);

@@ -112,6 +112,12 @@ impl DenseNode<'_> {
     fn compare_jobs(&mut self, running: usize, rounds: u16) -> anyhow::Result<()> {
         self.run_pods(running.div_ceil(10).min(pods::DEFAULT_MAX_PODS))?;
         let few = self.measure_jobs("pods-api, a tenth of the pods", Some("few"))?;
+        if let Some(few) = &few {
+            self.add_ratio(
+                "CPU during the jobs with a tenth of the pods, over the kubelet",
+                few.server / few.kubelet,
+            );
+        }
         self.run_pods(running.min(pods::DEFAULT_MAX_PODS))?;
         for _ in 0..rounds {
             if let Some(costs) = self.measure_jobs("pods-api, a default node", Some("default"))? {

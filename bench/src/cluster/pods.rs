@@ -60,7 +60,15 @@ pub(super) fn create_rejected_with(
     setup: &ExperimentSetup,
 ) -> anyhow::Result<()> {
     setup.step(&format!("creating {} pods", plan.pods))?;
-    create(node, &rejected_pods(plan, filling), "Failed", plan.pods, setup)
+    let pods = rejected_pods(plan, filling);
+    create(node, &pods, "Failed", plan.pods, setup)?;
+    let Some(status) = filling.status() else { return Ok(()) };
+    let patch = ["patch", "pods", "--subresource=status", "--patch", &status.to_string()];
+    in_parts(&pods, |part| {
+        let names = part.iter().filter_map(|pod| pod["metadata"]["name"].as_str());
+        node.kubectl(&patch.into_iter().chain(names).collect::<Vec<_>>())?;
+        Ok(())
+    })
 }
 
 /// Starts the pods with these numbers, after those with the lower ones. Hundreds at once would exceed the
@@ -146,13 +154,7 @@ fn create(
     count: usize,
     setup: &ExperimentSetup,
 ) -> anyhow::Result<()> {
-    std::thread::scope(|scope| {
-        let parts: Vec<_> = pods.chunks(CHUNK).map(|part| scope.spawn(|| create_part(node, part))).collect();
-        for part in parts {
-            part.join().expect("no thread panics")?;
-        }
-        anyhow::Ok(())
-    })?;
+    in_parts(pods, |part| create_part(node, part))?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
         setup.check_for_signal()?;
@@ -165,6 +167,14 @@ fn create(
         ensure!(Instant::now() < deadline, "{done} of {count} pods are {phase} after {TIMEOUT:?}");
         std::thread::sleep(POLL);
     }
+}
+
+/// Does the work for all parts of [`CHUNK`] pods at once.
+fn in_parts(pods: &[Value], work: impl Fn(&[Value]) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
+    std::thread::scope(|scope| {
+        let parts: Vec<_> = pods.chunks(CHUNK).map(|part| scope.spawn(|| work(part))).collect();
+        parts.into_iter().try_for_each(|part| part.join().expect("no thread panics"))
+    })
 }
 
 fn create_part(node: &TestNode, pods: &[Value]) -> anyhow::Result<()> {

@@ -20,7 +20,7 @@ pub(super) struct ReportOptions {
     /// Directory of older results to compare with.
     #[arg(long, value_name = "DIR")]
     against: Option<PathBuf>,
-    /// Show only these experiments. The page and the document still have all.
+    /// Show only these experiments. The page and the documents still have all.
     #[arg(long, value_name = "EXPERIMENT")]
     only: Vec<String>,
     /// File with budgets. The exit code is 1 if a measurement has failed, or if a result is worse than the
@@ -28,10 +28,10 @@ pub(super) struct ReportOptions {
     #[arg(long, value_name = "FILE")]
     budgets: Option<PathBuf>,
     /// Markdown document whose tables to replace with those of the results, which must be of one build.
-    /// The tables of other experiments stay.
+    /// The tables of other experiments stay. Can be repeated. The plot is beside the first document.
     #[arg(long, value_name = "FILE")]
-    document: Option<PathBuf>,
-    /// File that chooses the figures of the document and of its plot.
+    document: Vec<PathBuf>,
+    /// File that chooses the figures of the documents and of the plot.
     #[arg(long, value_name = "FILE", requires = "document")]
     published: Option<PathBuf>,
 }
@@ -60,9 +60,10 @@ pub(super) fn report(options: &ReportOptions) -> anyhow::Result<ExitCode> {
     std::fs::write(&page, report::page(&run, &budgets.check(&run), against.as_ref())?)
         .with_context(|| format!("writing {}", page.display()))?;
     print(&format!("\nThe same as a page: {}\n", page.display()));
-    if let Some(path) = &options.document {
-        let published = options.published.as_deref().map(Published::read).transpose()?.unwrap_or_default();
+    let mut published = options.published.as_deref().map(Published::read).transpose()?.unwrap_or_default();
+    for path in &options.document {
         publish(path, &run, &published).with_context(|| format!("updating {}", path.display()))?;
+        published.plot = None;
     }
     let mut totals = BTreeMap::<_, usize>::new();
     for finding in &findings {

@@ -27,8 +27,8 @@ pub(crate) struct UpdatedDocument<'a> {
     pub(crate) kept: Vec<&'a str>,
 }
 
-/// Replaces the marked places whose experiments the run has. Fails if there is no such place, if an
-/// experiment lacks a figure, or if the run has measured more than one build.
+/// Replaces the marked places whose experiments the run has. Fails if an experiment lacks a figure, or
+/// if the run has measured more than one build.
 pub(crate) fn update_document<'a>(
     document: &'a str,
     run: &Run,
@@ -38,18 +38,15 @@ pub(crate) fn update_document<'a>(
     let mut parts = document.split(BEGIN);
     let mut text = parts.next().unwrap_or_default().to_owned();
     let mut kept = Vec::new();
-    let mut has_replaced = false;
     for part in parts {
         let (marker, rest) = part.split_once(" -->\n").context("a marker has no end")?;
         let (old, rest) = rest.split_once(END).with_context(|| format!("{marker:?} has no {END}"))?;
         let new = new_text(marker, run, published)?;
-        match new {
-            Some(_) => has_replaced = true,
-            None => kept.push(marker),
+        if new.is_none() {
+            kept.push(marker);
         }
         text.extend([BEGIN, marker, " -->\n", new.as_deref().unwrap_or(old), END, rest]);
     }
-    ensure!(has_replaced || kept.is_empty(), "the results lack the experiments of all its tables");
     Ok(UpdatedDocument { text: footnotes::share(&text), kept })
 }
 
@@ -136,7 +133,7 @@ mod tests {
 
     #[test]
     fn document_that_the_run_cannot_update_is_an_error() {
-        for marker in ["cluster: No such table", "other: costs", "no such block"] {
+        for marker in ["cluster: No such table", "no such block"] {
             let document = format!("<!-- bench {marker} -->\nold\n<!-- end -->");
             assert!(update_document(&document, &example(), &Published::default()).is_err(), "{marker}");
         }
@@ -157,10 +154,11 @@ mod tests {
     }
 
     #[test]
-    fn page_of_the_project_has_each_block_once() {
-        let page = include_str!("../../../docs/concepts/performance.md");
+    fn pages_of_the_project_have_each_block_once() {
+        let pages =
+            [include_str!("../../../docs/concepts/performance.md"), include_str!("../../README.md")].concat();
         let published: Published = toml::from_str(include_str!("../../published.toml")).unwrap();
-        let markers = page.lines().filter_map(|line| line.strip_prefix(BEGIN)?.strip_suffix(" -->"));
+        let markers = pages.lines().filter_map(|line| line.strip_prefix(BEGIN)?.strip_suffix(" -->"));
         let mut names: Vec<_> = markers.filter(|marker| !marker.contains(": ")).collect();
         names.sort_unstable();
         assert_eq!(names, published.blocks.keys().collect::<Vec<_>>());
