@@ -110,8 +110,14 @@ impl KubernetesApi {
         let resumes = matches!(query, ObjectQuery::Watch(WatchParameters { start: StartAt::After(_), .. }));
         // Each grant that shows an object shows the same of it, so a client that has the object needs no list.
         // Any other version of a namespace can be from a grant which hid it.
-        let has_object = |name| kind == ObjectKind::Node || wanted.cache().has_state(name, not_older_than);
+        let is_node = kind == ObjectKind::Node;
+        let has_object = |name| is_node || wanted.cache().has_state(name, not_older_than);
         let needs_list = resumes && !request.visible_name().is_some_and(has_object);
+        // A bookmark would give the client such another version, from which it could not resume.
+        let relies_on_version = resumes && !needs_list && !is_node;
+        if relies_on_version && let ObjectQuery::Watch(parameters) = &mut request.query {
+            parameters.has_bookmarks = false;
+        }
         let is_expired = is_ahead || (needs_list && !self.listed_grants.contains(&self.service, &grant));
         let body = match request.read(wanted.cache(), self.list_client(caller)) {
             Err(NotCached::List) => return Err(not_listed(&wanted, has_details)),

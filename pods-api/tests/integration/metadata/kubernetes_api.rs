@@ -245,6 +245,18 @@ fn watch_begins_at_the_version_of_a_get_without_a_list() {
 }
 
 #[test]
+fn watch_that_follows_a_get_has_no_bookmark_from_which_it_could_not_resume() {
+    let cluster = Cluster::new();
+    cluster.api_server.cluster().add_namespace("newest");
+    let socket = Socket::start(&cluster, BOTH, &[]);
+    let shop = socket.get("/api/v1/namespaces/shop").json();
+    let version = shop["metadata"]["resourceVersion"].as_str().unwrap();
+    let query = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds=1&resourceVersion={version}");
+    let mut watch = socket.get(&format!("/api/v1/namespaces?fieldSelector=metadata.name%3Dshop&{query}"));
+    assert_eq!(watch.event(), None);
+}
+
+#[test]
 fn watch_of_one_namespace_expires_once_a_grant_shows_what_its_list_has_hidden() {
     // In the second case, the hidden namespace has the newest version of all.
     for hidden in ["shop", "newest"] {
