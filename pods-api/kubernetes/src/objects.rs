@@ -34,7 +34,7 @@ use self::watch::ObjectWatch;
 use super::options::{StartAt, WatchParameters};
 use super::unsent::{ListClient, Unsent};
 
-/// The resource version of all answers about a name that the caller may not see. It is older than each object.
+/// The resource version of all answers about a name that the caller may not see. Each object is newer.
 ///
 /// The version of the cache can be that of the hidden object. If a later grant shows the object, a watch from
 /// there would look like one that follows a get, and the client would never get the object.

@@ -113,7 +113,7 @@ impl KubernetesApi {
         let is_node = kind == ObjectKind::Node;
         let has_object = |name| is_node || wanted.cache().has_state(name, not_older_than);
         let needs_list = resumes && !request.visible_name().is_some_and(has_object);
-        // A bookmark would give the client such another version, from which it could not resume.
+        // A bookmark has the version of the cache, from which such a client could not resume without a list.
         let relies_on_version = resumes && !needs_list && !is_node;
         if relies_on_version && let ObjectQuery::Watch(parameters) = &mut request.query {
             parameters.has_bookmarks = false;
