@@ -30,7 +30,7 @@ pub use lookup::FoundPod;
 pub use lookup_key::LookupKey;
 pub use lookup_wait::Lookups;
 pub use lookup_wait::MAX_WAIT as MAX_LOOKUP_WAIT;
-pub use objects::{ListedGrants, VisibleObjects};
+pub use objects::{NamespaceAnswers, VisibleObjects};
 pub use open_lists::{ListEnded, ListItem, OpenList, OpenLists};
 pub use reader::{PodReader, Selection, VisibleFields, VisiblePods, WatchRequest};
 pub use refusal::Refusal;

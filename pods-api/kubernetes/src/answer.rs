@@ -12,7 +12,7 @@ use futures_util::stream;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use pods_api_core::access::{IdleCount, Resource};
 use pods_api_core::pod::{FieldSelector, Selector};
-use pods_api_core::service::{Caller, ListedGrants, PodReader, Refusal, Selection, Service};
+use pods_api_core::service::{Caller, NamespaceAnswers, PodReader, Refusal, Selection, Service};
 use pods_api_core::watch::WatchKind;
 use pods_api_wire::Mask;
 use serde_json::Value;
@@ -48,7 +48,7 @@ pub struct KubernetesApi {
     pub notifier: WatchNotifier,
     pub requests: Arc<KubernetesRequestCounters>,
     pub(super) lookups: LookupState,
-    pub(super) listed_grants: ListedGrants,
+    pub(super) namespace_answers: NamespaceAnswers,
     pub(super) idle: IdleCount,
 }
 
@@ -76,7 +76,7 @@ impl KubernetesApi {
             notifier,
             requests: Arc::default(),
             lookups: LookupState::default(),
-            listed_grants: ListedGrants::default(),
+            namespace_answers: NamespaceAnswers::default(),
             idle: IdleCount::default(),
         }
     }

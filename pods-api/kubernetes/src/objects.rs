@@ -34,12 +34,6 @@ use self::watch::ObjectWatch;
 use super::options::{StartAt, WatchParameters};
 use super::unsent::{ListClient, Unsent};
 
-/// The resource version of all answers about a name that the caller may not see. Each object is newer.
-///
-/// The version of the cache can be that of the hidden object. If a later grant shows the object, a watch from
-/// there would look like one that follows a get, and the client would never get the object.
-const HIDDEN_VERSION: Revision = Revision(1);
-
 /// What a client asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectRequest {
@@ -136,7 +130,7 @@ impl ObjectRequest {
                 Ok(ObjectAnswer::Object(text + "\n"))
             }
             ObjectQuery::List => {
-                let (objects, version) = (self.objects_in(&cached), self.shown_version(cached.version));
+                let (objects, version) = (self.objects_in(&cached), cached.version);
                 drop(cached);
                 let unsent = self.selected_in(&objects, cache, client);
                 Ok(ObjectAnswer::List(ObjectList::new(unsent, self.format(), version)))
@@ -156,15 +150,6 @@ impl ObjectRequest {
         self.name.as_deref().filter(|name| self.visible.shows(name))
     }
 
-    fn has_hidden_name(&self) -> bool {
-        self.name.as_deref().is_some_and(|name| !self.visible.shows(name))
-    }
-
-    /// The version of a list or a bookmark, for a client that has all changes up to `version`.
-    fn shown_version(&self, version: Revision) -> Revision {
-        if self.has_hidden_name() { HIDDEN_VERSION } else { version }
-    }
-
     /// The object that the request names, if the caller may see it.
     fn named_in<'a>(&self, objects: &'a ObjectsByName) -> Option<&'a Arc<ClusterObject>> {
         objects.get(self.visible_name()?)
@@ -172,9 +157,6 @@ impl ObjectRequest {
 
     /// Where in the history a watch from this version begins.
     fn start_in(&self, cached: &CachedObjects, version: Revision) -> Revision {
-        if self.has_hidden_name() && version == HIDDEN_VERSION {
-            return cached.version;
-        }
         self.visible_name().map_or(version, |name| cached.unchanged_until(name, version))
     }
 

@@ -12,7 +12,7 @@ use super::admission::Service;
 use super::caller::Caller;
 use super::refusal::Refusal;
 use crate::access::{AccountName, ClusterResource, Grant};
-use crate::objects::ObjectKind;
+use crate::objects::{ObjectCache, ObjectKind, ObjectsByName};
 use crate::pod::{Namespace, Revision};
 
 /// What a caller sees of the objects of one kind. The default is everything.
@@ -28,35 +28,92 @@ pub struct VisibleObjects {
 ///
 /// Another grant can show other namespaces, and no event says so. The resource versions are those of the API
 /// server, so they do not show under which grant a client has got them. A watch can therefore resume only
-/// under a grant under which this server has sent a list.
+/// under a grant under which this server has answered a list, or a get of the watched name.
 ///
 /// Only the thread `http` locks it.
 #[derive(Debug, Default)]
-pub struct ListedGrants(Mutex<Vec<ListedGrant>>);
+pub struct NamespaceAnswers(Mutex<Vec<GrantAnswers>>);
 
+/// What this server has answered under one grant.
 #[derive(Debug)]
-struct ListedGrant {
+struct GrantAnswers {
     grant: Arc<Grant>,
-    /// The account of the entry, and the revision of the store at the list. `None` for a rule.
+    /// The account of the entry, and the revision of the store at the last answer. `None` for a rule.
     entry: Option<(AccountName, Revision)>,
+    has_list: bool,
+    /// The names of the successful gets before the first list.
+    gets: BTreeSet<Box<str>>,
 }
 
-impl ListedGrants {
+impl NamespaceAnswers {
     /// Records that a caller with this grant gets a list of namespaces.
-    pub fn insert(&self, service: &Service, caller: &Caller, grant: &Arc<Grant>) {
-        let account = caller.decision().and_then(|decision| decision.entry()?.account.clone());
-        let entry = account.map(|account| (account, service.store.load().revision()));
-        let mut listed = lock(&self.0);
-        listed.retain(|known| known.grant != *grant && known.is_current(service));
-        listed.push(ListedGrant { grant: grant.clone(), entry });
+    pub fn record_list(&self, service: &Service, caller: &Caller, grant: &Arc<Grant>) {
+        self.record(service, caller, grant, |answers| {
+            answers.has_list = true;
+            answers.gets.clear();
+        });
     }
 
-    pub fn contains(&self, service: &Service, grant: &Grant) -> bool {
-        lock(&self.0).iter().any(|known| *known.grant == *grant && known.is_current(service))
+    /// Records that a caller with this grant gets one of the namespaces in `cache`.
+    pub fn record_get(
+        &self,
+        service: &Service,
+        caller: &Caller,
+        grant: &Arc<Grant>,
+        name: &str,
+        cache: &ObjectCache,
+    ) {
+        let namespaces = cache.borrow().objects.clone();
+        self.record(service, caller, grant, |answers| answers.add_get(name, &namespaces));
+    }
+
+    pub fn has_list(&self, service: &Service, grant: &Grant) -> bool {
+        lock(&self.0).iter().any(|answers| answers.has_list && answers.are_of(service, grant))
+    }
+
+    pub fn has_get(&self, service: &Service, grant: &Grant, name: &str) -> bool {
+        lock(&self.0).iter().any(|answers| answers.gets.contains(name) && answers.are_of(service, grant))
+    }
+
+    fn record(
+        &self,
+        service: &Service,
+        caller: &Caller,
+        grant: &Arc<Grant>,
+        add: impl FnOnce(&mut GrantAnswers),
+    ) {
+        let account = caller.decision().and_then(|decision| decision.entry()?.account.clone());
+        let mut all = lock(&self.0);
+        all.retain(|answers| answers.is_current(service));
+        let mut answers = match all.iter().position(|answers| answers.grant == *grant) {
+            Some(index) => all.swap_remove(index),
+            None => GrantAnswers::new(grant.clone()),
+        };
+        answers.entry = account.map(|account| (account, service.store.load().revision()));
+        add(&mut answers);
+        all.push(answers);
     }
 }
 
-impl ListedGrant {
+impl GrantAnswers {
+    fn new(grant: Arc<Grant>) -> Self {
+        Self { grant, entry: None, has_list: false, gets: BTreeSet::new() }
+    }
+
+    /// Forgets the names of deleted namespaces once they outnumber the others.
+    fn add_get(&mut self, name: &str, namespaces: &ObjectsByName) {
+        if !self.has_list {
+            self.gets.insert(name.into());
+        }
+        if self.gets.len() > 2 * namespaces.len() {
+            self.gets.retain(|name| namespaces.contains_key(name));
+        }
+    }
+
+    fn are_of(&self, service: &Service, grant: &Grant) -> bool {
+        *self.grant == *grant && self.is_current(service)
+    }
+
     /// An entry can have changed and changed back, and its agent can have listed in between.
     fn is_current(&self, service: &Service) -> bool {
         let entries = service.policy.entries();
@@ -122,5 +179,32 @@ fn how_to_allow(caller: &Caller, grant: &Grant, resource: ClusterResource) -> St
             grant.rule,
             names.join("+")
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::objects::ClusterObject;
+
+    #[test]
+    fn gets_of_deleted_namespaces_are_forgotten() {
+        let named = |name: &str| {
+            let object = json!({"metadata": {"name": name, "resourceVersion": "7"}});
+            (
+                Box::<str>::from(name),
+                Arc::new(ClusterObject::read(serde_json::from_value(object).unwrap()).unwrap()),
+            )
+        };
+        let mut answers = GrantAnswers::new(Arc::new(Grant::of_everything("uid=0")));
+        answers.add_get("shop", &ObjectsByName::from_iter([named("shop")]));
+        for name in (0..100).map(|number| format!("job-{number}")) {
+            answers.add_get(&name, &ObjectsByName::from_iter([named("shop"), named(&name)]));
+            assert!(
+                answers.gets.len() <= 4 && answers.gets.contains("shop") && answers.gets.contains(&*name)
+            );
+        }
     }
 }

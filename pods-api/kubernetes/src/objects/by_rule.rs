@@ -108,17 +108,19 @@ impl KubernetesApi {
         // from this server, so a newer one is of another cluster, or was lost in a crash.
         let is_ahead = not_older_than > wanted.cache().version();
         let resumes = matches!(query, ObjectQuery::Watch(WatchParameters { start: StartAt::After(_), .. }));
-        // Each grant that shows an object shows the same of it, so a client that has the object needs no list.
-        // Any other version of a namespace can be from a grant which hid it.
-        let is_node = kind == ObjectKind::Node;
-        let has_object = |name| is_node || wanted.cache().has_state(name, not_older_than);
-        let needs_list = resumes && !request.visible_name().is_some_and(has_object);
-        // A bookmark has the version of the cache, from which such a client could not resume without a list.
-        let relies_on_version = resumes && !needs_list && !is_node;
-        if relies_on_version && let ObjectQuery::Watch(parameters) = &mut request.query {
+        let needs_list = resumes
+            && kind == ObjectKind::Namespace
+            && !self.namespace_answers.has_list(&self.service, &grant);
+        // Each grant that shows an object shows the same of it, so a client that has got it needs no list. The
+        // version alone does not prove that, because an empty list under a narrower grant can have the same one.
+        let follows_get = needs_list
+            && self.namespace_answers.has_get(&self.service, &grant, &name)
+            && wanted.cache().has_state(&name, not_older_than);
+        // A bookmark has the version of the cache, from which such a client could not resume.
+        if follows_get && let ObjectQuery::Watch(parameters) = &mut request.query {
             parameters.has_bookmarks = false;
         }
-        let is_expired = is_ahead || (needs_list && !self.listed_grants.contains(&self.service, &grant));
+        let is_expired = is_ahead || (needs_list && !follows_get);
         let body = match request.read(wanted.cache(), self.list_client(caller)) {
             Err(NotCached::List) => return Err(not_listed(&wanted, has_details)),
             Err(NotCached::Object) if kind == ObjectKind::Node && name != wanted.node.as_str() => {
@@ -144,13 +146,16 @@ impl KubernetesApi {
             Ok(ObjectAnswer::List(list)) if exact.is_none_or(|exact| exact == list.version) => {
                 ObjectAnswer::List(list).into_body()
             }
-            Ok(object @ ObjectAnswer::Object(_)) => object.into_body(),
+            Ok(object @ ObjectAnswer::Object(_)) => {
+                if kind == ObjectKind::Namespace {
+                    self.namespace_answers.record_get(&self.service, caller, &grant, &name, wanted.cache());
+                }
+                object.into_body()
+            }
             Err(NotCached::Version) | Ok(_) => return Err(expired(not_older_than)),
         };
-        let has_listed =
-            kind == ObjectKind::Namespace && query != ObjectQuery::Get && !resumes && !is_expired;
-        if has_listed {
-            self.listed_grants.insert(&self.service, caller, &grant);
+        if kind == ObjectKind::Namespace && query != ObjectQuery::Get && !resumes && !is_expired {
+            self.namespace_answers.record_list(&self.service, caller, &grant);
         }
         Ok(json_response(body))
     }

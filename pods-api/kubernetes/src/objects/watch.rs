@@ -183,6 +183,6 @@ impl ObjectWatch {
     }
 
     fn bookmark(&self, ends_initial_events: bool) -> Bytes {
-        self.request.format().bookmark_event(self.request.shown_version(self.version), ends_initial_events)
+        self.request.format().bookmark_event(self.version, ends_initial_events)
     }
 }

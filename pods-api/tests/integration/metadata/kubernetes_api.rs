@@ -254,6 +254,22 @@ fn watch_that_follows_a_get_has_no_bookmark_from_which_it_could_not_resume() {
     let query = format!("watch=1&allowWatchBookmarks=true&timeoutSeconds=1&resourceVersion={version}");
     let mut watch = socket.get(&format!("/api/v1/namespaces?fieldSelector=metadata.name%3Dshop&{query}"));
     assert_eq!(watch.event(), None);
+
+    assert_eq!(socket.names("/api/v1/namespaces?fieldSelector=metadata.name%3Dshop"), ["shop"]);
+    let mut watch = socket.get(&format!("/api/v1/namespaces?fieldSelector=metadata.name%3Dshop&{query}"));
+    assert_eq!(watch.event().unwrap().0, "BOOKMARK");
+}
+
+#[test]
+fn list_of_a_hidden_namespace_has_the_version_that_the_client_demands() {
+    let cluster = Cluster::new();
+    let socket = Socket::start(&cluster, &format!("{BOTH},namespaces=shop"), &[]);
+    let version = socket.version().to_string();
+    for rule in ["NotOlderThan", "Exact"] {
+        let query = format!("resourceVersion={version}&resourceVersionMatch={rule}");
+        let list = socket.get(&format!("{NAMESPACES}?fieldSelector=metadata.name%3Dbank&{query}")).json();
+        assert_eq!((&list["items"], &list["metadata"]["resourceVersion"]), (&json!([]), &json!(version)));
+    }
 }
 
 #[test]
@@ -275,6 +291,8 @@ fn watch_of_one_namespace_expires_once_a_grant_shows_what_its_list_has_hidden() 
         drop(narrow);
 
         let wide = Socket::start(&cluster, BOTH, &[]);
+        // A get vouches only for its own name, and only for the versions of that namespace.
+        assert_eq!(wide.get("/api/v1/namespaces/shop").json()["metadata"]["name"], "shop");
         for last in [list, bookmark] {
             assert_eq!(wide.get(&resumed(&last)).event().unwrap().1["code"], 410, "{hidden}");
         }
