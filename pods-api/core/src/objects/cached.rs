@@ -331,14 +331,15 @@ impl CachedObjects {
     /// Returns the last version at which an object is known to be as it was at `version`.
     ///
     /// A get returns the version of the object's last change, which can be far older than the history. A watch
-    /// of that object can begin at the result instead.
+    /// of that object can begin at the result instead. Any other version proves nothing: it can be that of
+    /// another Node, or of a change that a restore of etcd has undone.
     pub fn unchanged_until(&self, name: &str, version: Revision) -> Revision {
         let first = self.history.partition_point(|change| change.after.version <= version.0);
         let (state, until) = match self.history.range(first..).find(|change| *change.after.name == *name) {
             Some(change) => (change.before.as_ref(), Revision(change.after.version.saturating_sub(1))),
             None => (self.objects.get(name), self.version),
         };
-        let is_unchanged = state.is_some_and(|object| object.version <= version.0);
+        let is_unchanged = state.is_some_and(|object| object.version == version.0);
         if is_unchanged { version.max(until) } else { version }
     }
 

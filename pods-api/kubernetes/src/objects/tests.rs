@@ -184,6 +184,7 @@ async fn watch_from_the_version_of_a_get_has_the_changes_that_came_before_it() {
     assert_eq!(from(3), ["MODIFIED 12", "DELETED 13"]);
     assert_eq!(from(12), ["DELETED 13"]);
     assert_eq!(from(2), ["ERROR 410"], "the history lacks the change at version 3");
+    assert_eq!(from(7), ["ERROR 410"], "the client can have a state that a restore of etcd has undone");
 }
 
 #[tokio::test]
