@@ -131,7 +131,10 @@ fn how_to_admit(policy: &Policy, subject: &Subject) -> String {
 
     let entry = format!("a file with the line \"serviceAccount: {account}\"");
     let step = match (policy.chart_value_for(account), policy.entry_directory()) {
-        (Some(value), _) => format!("add one with helm upgrade --reset-then-reuse-values --set {value}"),
+        (Some(value), _) => format!(
+            "a new one takes a minute to arrive, and pods-api doctor shows how each is spelled; to add one, give helm \
+             upgrade the flags --reset-then-reuse-values --set {value}"
+        ),
         (None, Some(directory)) => format!("add {entry} to {}", directory.display()),
         (None, None) => format!("start the server with --accounts-dir, and add {entry} to that directory"),
     };
@@ -155,7 +158,8 @@ mod tests {
         let policy = Policy::new(Vec::new()).set_by_chart(Some("access.accounts".to_owned()));
         assert_eq!(
             advice(&policy, "serviceaccount=shop/agent"),
-            ", and the service account shop/agent has no entry; add one with helm upgrade --reset-then-reuse-values \
+            ", and the service account shop/agent has no entry; a new one takes a minute to arrive, and pods-api doctor \
+             shows how each is spelled; to add one, give helm upgrade the flags --reset-then-reuse-values \
              --set access.accounts.shop_agent.serviceAccount=shop/agent"
         );
         assert!(advice(&policy, "serviceaccount=shop/default").ends_with("give this one its own"));
